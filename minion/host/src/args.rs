@@ -1,58 +1,70 @@
-//! Arguments of one call, bound to the parameters of its function.
+//! Binds the arguments of a call to the parameters of its function, and converts them to Rust
+//! types.
 //!
-//! Values arrive as JSON, positional and by keyword. What does not fit is refused with the
-//! function's usage, so that the operator can mend the command from the answer alone.
+//! Arguments arrive as JSON values, by position or by keyword. An invalid argument is rejected with
+//! an error that is shown together with the function's usage, so that the operator can fix the
+//! command from the error alone.
 
 use saltern_wire::catalog::{self, Form, Parameter};
 use saltern_wire::{Map, Value};
 
-/// Bound arguments.
+/// The arguments of one function call, bound to the function's parameters.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Args {
+    /// The values of the declared single-valued parameters, by name.
     named: Map,
+    /// The extra positional arguments (Python's `*args`).
     rest: Vec<Value>,
+    /// The extra keyword arguments (Python's `**kwargs`).
     keywords: Map,
+    /// Salt's internal keyword arguments, whose names start with `__`.
     plumbing: Map,
 }
 
-/// What is wrong with the arguments, for people.
+/// An invalid argument of a function call, described for the operator.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct ArgumentError(pub String);
 
 impl Args {
-    /// Binds positional arguments and keywords to parameters. Keywords that start with `__` belong
-    /// to Salt's own plumbing and are kept apart.
+    /// Binds positional and keyword arguments to `parameters`, as Python does. Keywords that start
+    /// with `__` are internal to Salt and are stored separately.
+    ///
+    /// Fails if there are too many positional arguments, or if an argument is unknown, given twice,
+    /// or required but missing.
     pub fn bind(
         parameters: &[Parameter],
         positional: &[Value],
         keywords: &Map,
     ) -> Result<Self, ArgumentError> {
-        let plumbing = keywords.iter().filter(|(key, _)| key.starts_with("__"));
-        let plumbing = plumbing.map(|(key, value)| (key.clone(), value.clone())).collect();
-        let mut args = Self { plumbing, ..Self::default() };
+        let internal = keywords.iter().filter(|(key, _)| key.starts_with("__"));
+        let internal = internal.map(|(key, value)| (key.clone(), value.clone())).collect();
+        let mut args = Self { plumbing: internal, ..Self::default() };
+
+        // Bind the positional arguments. Those beyond the declared parameters go to `*args`.
         for (position, value) in positional.iter().enumerate() {
             match catalog::by_position(parameters, position) {
                 Some(parameter) if parameter.is_single() => {
-                    drop(args.named.insert(parameter.name.into(), value.clone()))
+                    args.named.insert(parameter.name.into(), value.clone());
                 }
                 Some(_) => args.rest.push(value.clone()),
                 None => {
-                    let most = parameters.len();
+                    let max_count = parameters.len();
                     return Err(ArgumentError(format!(
-                        "it takes at most {most} positional arguments, {} were given",
+                        "it takes at most {max_count} positional arguments, {} were given",
                         positional.len()
                     )));
                 }
             }
         }
 
+        // Bind the keyword arguments. Undeclared names go to `**kwargs`, if the function has it.
         for (key, value) in keywords.iter().filter(|(key, _)| !key.starts_with("__")) {
             let Some(parameter) = catalog::by_name(parameters, key) else {
                 return Err(ArgumentError(format!("it has no parameter {key:?}")));
             };
-            let bound = if parameter.is_single() { &mut args.named } else { &mut args.keywords };
-            if bound.insert(key.clone(), value.clone()).is_some() {
+            let target = if parameter.is_single() { &mut args.named } else { &mut args.keywords };
+            if target.insert(key.clone(), value.clone()).is_some() {
                 return Err(ArgumentError(format!("{key} was given twice")));
             }
         }
@@ -66,12 +78,15 @@ impl Args {
         Ok(args)
     }
 
-    /// The value of `name`; `null` counts as not given.
+    /// Returns the argument `name`, or `None` if it is absent or `null`.
     pub fn get(&self, name: &str) -> Option<&Value> {
         self.named.get(name).or_else(|| self.keywords.get(name)).filter(|value| !value.is_null())
     }
 
-    /// A text; numbers and booleans are read as they would be typed.
+    /// Returns the argument `name` as a string, or `None` if it is absent. Numbers and booleans are
+    /// converted to strings.
+    ///
+    /// Fails if the argument is a list or a mapping.
     pub fn text(&self, name: &str) -> Result<Option<String>, ArgumentError> {
         match self.get(name) {
             None => Ok(None),
@@ -83,12 +98,17 @@ impl Args {
         }
     }
 
-    /// A text that has to be there.
+    /// Returns the argument `name` as a string.
+    ///
+    /// Fails if the argument is absent, a list or a mapping.
     pub fn required_text(&self, name: &str) -> Result<String, ArgumentError> {
         self.text(name)?.ok_or_else(|| ArgumentError(format!("{name} is missing")))
     }
 
-    /// A truth value, `default` when not given.
+    /// Returns the argument `name` as a boolean, or `default` if it is absent. Also accepts 0, 1,
+    /// and the strings `true` and `false` in any case.
+    ///
+    /// Fails for any other value.
     pub fn flag(&self, name: &str, default: bool) -> Result<bool, ArgumentError> {
         match self.get(name) {
             None => Ok(default),
@@ -102,20 +122,28 @@ impl Args {
         }
     }
 
-    /// A truth value that may be left open.
+    /// Returns the argument `name` as a boolean, or `None` if it is absent.
+    ///
+    /// Fails if [`Self::flag`] does not accept the value.
     pub fn optional_flag(&self, name: &str) -> Result<Option<bool>, ArgumentError> {
         self.get(name).map(|_| self.flag(name, false)).transpose()
     }
 
-    /// A whole number that fits `T`, also if it is written as text.
+    /// Returns the argument `name` as an integer, or `None` if it is absent. The integer may be
+    /// written as a string.
+    ///
+    /// Fails if the argument is not an integer in the range of `T`.
     pub fn integer<T: std::str::FromStr>(&self, name: &str) -> Result<Option<T>, ArgumentError> {
-        let refuse = |text: &str| {
+        let invalid = |text: &str| {
             ArgumentError(format!("{name} has to be a whole number in its range, not {text}"))
         };
-        self.text(name)?.map(|text| text.trim().parse().map_err(|_| refuse(&text))).transpose()
+        self.text(name)?.map(|text| text.trim().parse().map_err(|_| invalid(&text))).transpose()
     }
 
-    /// One text or a list of texts; none when not given.
+    /// Returns the argument `name` as a list of strings. A single value gives one item, and an
+    /// absent argument gives none.
+    ///
+    /// Fails if an item is not a string, number or boolean.
     pub fn texts(&self, name: &str) -> Result<Vec<String>, ArgumentError> {
         let text = |value: &Value| match value {
             Value::String(text) => Ok(text.clone()),
@@ -127,15 +155,16 @@ impl Args {
         self.list(name).iter().map(text).collect()
     }
 
-    /// One value or a list of values; none when not given.
+    /// Returns the argument `name` as a list. A single value gives one item, and an absent argument
+    /// gives none.
     pub fn list(&self, name: &str) -> &[Value] {
         self.get(name).map_or(&[], |value| {
             value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice)
         })
     }
 
-    /// The value of `name`, unless it is false or empty, which is how trees switch an option off.
-    /// The number 0 counts as a value.
+    /// Returns the argument `name`, or `None` if it is absent, false or empty. SLS files use such
+    /// values to switch an option off. The number 0 does not count as empty.
     pub fn filled(&self, name: &str) -> Option<&Value> {
         self.get(name).filter(|value| match value {
             Value::Null | Value::Bool(false) => false,
@@ -146,45 +175,63 @@ impl Args {
         })
     }
 
-    /// The same as a text.
+    /// Returns the argument `name` as a string, or `None` if it is absent, false or empty.
+    ///
+    /// Fails if the argument is a non-empty list or mapping.
     pub fn filled_text(&self, name: &str) -> Result<Option<String>, ArgumentError> {
         self.filled(name).map_or(Ok(None), |_| self.text(name))
     }
 
-    /// Whether the call names this parameter, even with `null`.
+    /// Returns whether the call passed a value for the declared parameter `name`, even if that
+    /// value is `null`.
     pub fn is_named(&self, name: &str) -> bool {
         self.named.contains_key(name)
     }
 
-    /// A mapping, or a list of mappings as one.
+    /// Returns the argument `name` as a mapping. A list of mappings is merged into one. The result
+    /// is empty if the argument is absent, false or empty.
+    ///
+    /// Fails for any other value.
     pub fn mapping(&self, name: &str) -> Result<Map, ArgumentError> {
         let maps = self
             .filled(name)
             .map_or(Some(Vec::new()), |_| self.list(name).iter().map(Value::as_object).collect());
         let maps = maps.ok_or_else(|| ArgumentError(format!("{name} must be formed as a dict")))?;
-        Ok(maps.into_iter().cloned().flatten().collect())
+        Ok(maps.into_iter().flat_map(Map::clone).collect())
     }
 
-    /// A line of options, split as a shell would.
+    /// Splits the argument `name` into words as a shell would. A list is first joined with spaces.
+    ///
+    /// Fails if a quote is not closed, or if an item is not a string, number or boolean.
     pub fn words(&self, name: &str) -> Result<Vec<String>, ArgumentError> {
         shlex::split(&self.texts(name)?.join(" "))
             .ok_or_else(|| ArgumentError(format!("{name} has a quote that is not closed")))
     }
 
-    /// One of a few words, in any case.
+    /// Returns the entry of `choices` that equals the argument `name`, ignoring case. Returns
+    /// `None` if the argument is absent, false or empty.
+    ///
+    /// Fails if the argument is not one of `choices`.
     pub fn choice(
         &self,
         name: &str,
-        words: &[&'static str],
+        choices: &[&'static str],
     ) -> Result<Option<&'static str>, ArgumentError> {
         let Some(given) = self.filled_text(name)? else { return Ok(None) };
-        let word = words.iter().copied().find(|word| word.eq_ignore_ascii_case(&given));
-        word.map(Some).ok_or_else(|| {
-            ArgumentError(format!("{name} {given:?} is not supported: use {}", words.join(" or ")))
+        let matching =
+            choices.iter().copied().find(|matching| matching.eq_ignore_ascii_case(&given));
+        matching.map(Some).ok_or_else(|| {
+            ArgumentError(format!(
+                "{name} {given:?} is not supported: use {}",
+                choices.join(" or ")
+            ))
         })
     }
 
-    /// Which of some arguments that exclude each other is [filled](Self::filled).
+    /// Returns the name of the one argument among the mutually exclusive `names` that is
+    /// [set](Self::non_empty), or `None` if none is.
+    ///
+    /// Fails if more than one is set.
     pub fn at_most_one(
         &self,
         names: &[&'static str],
@@ -198,30 +245,34 @@ impl Args {
         }
     }
 
-    /// Refuses an argument that `**kwargs` would swallow.
+    /// Rejects the keyword argument `name`, which `**kwargs` would otherwise accept silently.
+    ///
+    /// Fails if the call passed `name`. The error includes `remedy` as advice.
     pub fn refuse(&self, name: &str, remedy: &str) -> Result<(), ArgumentError> {
         self.keywords
             .get(name)
             .map_or(Ok(()), |_| Err(ArgumentError(format!("{name} is not allowed here: {remedy}"))))
     }
 
-    /// The same arguments with another value for `name`, for a function that hands work to another.
+    /// Sets the argument `name` to `value`. Useful for a function that delegates to another
+    /// function.
     pub fn with(mut self, name: &str, value: impl Into<Value>) -> Self {
         self.named.insert(name.into(), value.into());
         self
     }
 
-    /// The same, unless `name` has a value.
+    /// Sets the argument `name` to `value` if it is absent or `null`.
     pub fn or(self, name: &str, value: impl Into<Value>) -> Self {
         if self.get(name).is_some() { self } else { self.with(name, value) }
     }
 
-    /// What the caller added under a name that starts with `__`, such as `__id__`.
+    /// Returns one of Salt's internal arguments, whose names start with `__`, such as `__id__`.
     pub fn plumbing(&self, name: &str) -> Option<&Value> {
         self.plumbing.get(name)
     }
 
-    /// The environment in which `salt://` files are looked for.
+    /// Returns the Salt environment for `salt://` files: the argument `saltenv`, else `__env__`,
+    /// else `base`.
     pub fn saltenv(&self) -> &str {
         self.get("saltenv")
             .or_else(|| self.plumbing("__env__"))
@@ -229,9 +280,12 @@ impl Args {
             .unwrap_or("base")
     }
 
-    /// Seconds, whole or broken, from 0 to ten years.
+    /// Returns the argument `name`, a possibly fractional number of seconds, as a duration. Returns
+    /// `None` if the argument is absent.
+    ///
+    /// Fails unless the argument is a number between 0 and ten years.
     pub fn seconds(&self, name: &str) -> Result<Option<std::time::Duration>, ArgumentError> {
-        let refuse = |value: &Value| {
+        let invalid = |value: &Value| {
             ArgumentError(format!("{name} has to be a number of seconds, not {value}"))
         };
         let Some(value) = self.get(name) else { return Ok(None) };
@@ -242,26 +296,31 @@ impl Args {
         };
         let seconds = seconds
             .filter(|seconds| (0.0..=315_360_000.0).contains(seconds))
-            .ok_or_else(|| refuse(value))?;
+            .ok_or_else(|| invalid(value))?;
         Ok(Some(std::time::Duration::from_secs_f64(seconds)))
     }
 
-    /// An object of texts, such as an environment.
+    /// Returns the mapping argument `name`, such as a set of environment variables, as (key, value)
+    /// strings. A `null` value becomes an empty string, and an absent argument gives no pairs.
+    ///
+    /// Fails if the argument is not a mapping or a list of mappings, or if a value is a list or a
+    /// mapping.
     pub fn texts_by_name(&self, name: &str) -> Result<Vec<(String, String)>, ArgumentError> {
-        let refuse = |value: &Value| {
+        let invalid = |value: &Value| {
             ArgumentError(format!("{name} has to be a mapping of names to texts, not {value}"))
         };
+
         let Some(value) = self.get(name) else { return Ok(Vec::new()) };
         let maps: Vec<&Map> = match value {
             Value::Object(map) => vec![map],
-            // Salt takes a list of one-key mappings as well.
+            // Salt also accepts a list of mappings with one key each.
             Value::Array(items) => items
                 .iter()
                 .map(Value::as_object)
                 .collect::<Option<_>>()
-                .ok_or_else(|| refuse(value))?,
+                .ok_or_else(|| invalid(value))?,
             Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => {
-                return Err(refuse(value));
+                return Err(invalid(value));
             }
         };
 
@@ -271,19 +330,21 @@ impl Args {
                 Value::String(text) => pairs.push((key.clone(), text.clone())),
                 Value::Number(_) | Value::Bool(_) => pairs.push((key.clone(), value.to_string())),
                 Value::Null => pairs.push((key.clone(), String::new())),
-                Value::Array(_) | Value::Object(_) => return Err(refuse(value)),
+                Value::Array(_) | Value::Object(_) => return Err(invalid(value)),
             }
         }
 
         Ok(pairs)
     }
 
-    /// Positional arguments beyond the named ones.
+    /// Returns the extra positional arguments (Python's `*args`).
     pub fn rest(&self) -> &[Value] {
         &self.rest
     }
 
-    /// The further positional arguments as texts.
+    /// Returns the extra positional arguments (Python's `*args`) as strings.
+    ///
+    /// Fails if one of them is not a string, number or boolean.
     pub fn rest_texts(&self) -> Result<Vec<String>, ArgumentError> {
         let text = |value: &Value| match value {
             Value::String(text) => Ok(text.clone()),
@@ -295,28 +356,32 @@ impl Args {
         self.rest.iter().map(text).collect()
     }
 
-    /// Keyword arguments beyond the named ones.
+    /// Returns the extra keyword arguments (Python's `**kwargs`).
     pub fn keywords(&self) -> &Map {
         &self.keywords
     }
 }
 
-/// Refuses all options for a program but `-LETTERS`, `--name` and `--name=value`. Many programs
-/// have an option that runs a command, and the right to call one function must not be the right to
-/// run anything.
+/// Checks command-line `options` for an external program against an allowlist.
+///
+/// Many programs have an option that runs a command. Permission to call one function must not
+/// become permission to run anything.
+///
+/// Fails unless each option is `-` followed by characters from `letters`, or is `--name` or
+/// `--name=value` with a name from `names`.
 pub fn check_options(
     options: &[String],
     letters: &str,
     names: &[&str],
 ) -> Result<(), ArgumentError> {
-    let is_known = |option: &str| match option.strip_prefix("--") {
+    let is_allowed = |option: &str| match option.strip_prefix("--") {
         Some(long) => names.contains(&long.split('=').next().unwrap_or(long)),
         None => option
             .strip_prefix('-')
             .is_some_and(|short| short.chars().all(|letter| letters.contains(letter))),
     };
 
-    let Some(option) = options.iter().find(|option| !is_known(option)) else { return Ok(()) };
+    let Some(option) = options.iter().find(|option| !is_allowed(option)) else { return Ok(()) };
     let names: String = names.iter().flat_map(|name| [" --", name]).collect();
     Err(ArgumentError(format!(
         "the option {option:?} is not among -{letters}{names}: use cmd.run for others"
@@ -332,6 +397,7 @@ mod tests {
     const PARAMETERS: &[Parameter] =
         &[text("cmd"), text("cwd").or("None"), value("timeout").or("None")];
 
+    /// Binds a JSON list and a JSON object to `PARAMETERS`.
     fn bound(positional: Value, keywords: Value) -> Result<Args, String> {
         let positional = positional.as_array().expect("a list").clone();
         let keywords = keywords.as_object().expect("a mapping").clone();

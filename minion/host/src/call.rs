@@ -1,4 +1,4 @@
-//! What every function gets and gives.
+//! The context, result and error types that all execution functions share.
 
 use crate::ArgumentError;
 use saltern_wire::catalog::{Parameter, usage};
@@ -6,27 +6,27 @@ use saltern_wire::io::Clock;
 use saltern_wire::{JobId, Map, MinionId, Value};
 use std::sync::Arc;
 
-/// What a function may look at besides its arguments.
+/// The information that an execution function gets in addition to its arguments.
 #[derive(Clone)]
 pub struct Context {
-    /// The minion.
+    /// The minion's ID.
     pub id: MinionId,
-    /// The job, where the call has a supervisor of its own.
+    /// The job's ID, if the call runs in its own supervisor process.
     pub job: Option<JobId>,
-    /// Its grains.
+    /// The minion's grains.
     pub grains: Arc<Map>,
-    /// The clocks.
+    /// The source of wall-clock and monotonic time.
     pub clock: Arc<dyn Clock>,
-    /// Bytes of one stream of a command's output that are kept.
+    /// The maximum number of bytes retained from each of a command's stdout and stderr.
     pub output_bytes_max: usize,
 }
 
-/// A function's result.
+/// The return value and return code of an execution function.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Returned {
-    /// What it returns.
+    /// The function's return value.
     pub value: Value,
-    /// 0 for success.
+    /// The return code, which is 0 for success.
     pub retcode: i32,
 }
 
@@ -36,19 +36,20 @@ impl From<Value> for Returned {
     }
 }
 
-/// Why a function has no result.
+/// The error of an execution function or state function.
 #[derive(Debug, Clone, PartialEq, thiserror::Error)]
 pub enum FunctionError {
-    /// Its arguments do not fit.
+    /// The arguments are invalid.
     #[error(transparent)]
     Arguments(ArgumentError),
-    /// It could not do what was asked.
+    /// The function could not do its work. Contains the message for the operator.
     #[error("{0}")]
     Failed(String),
 }
 
 impl FunctionError {
-    /// The message for the operator who called `function`: wrong arguments come with the usage.
+    /// Formats this error for the operator who called `function`. An argument error includes the
+    /// function's usage.
     pub fn explain(&self, function: &str, parameters: &[Parameter]) -> String {
         match self {
             Self::Failed(text) => text.clone(),
@@ -57,7 +58,7 @@ impl FunctionError {
     }
 }
 
-/// The error for arguments that do not fit a function, with the usage of that function.
+/// An argument error together with the usage of the function that was called.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{problem}. Usage: {usage}")]
 pub struct UsageError {
@@ -82,5 +83,5 @@ impl From<ArgumentError> for FunctionError {
     }
 }
 
-/// What every function gives.
+/// The result of an execution function.
 pub type Outcomes = Result<Returned, FunctionError>;

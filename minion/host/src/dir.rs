@@ -1,23 +1,23 @@
-//! The data directory: what a minion remembers, and where.
+//! The minion's data directory, which holds everything that a minion remembers across restarts.
 //!
 //! ```text
-//!   lock             held by the one process that works here
-//!   minion.key       32 secret bytes: who it is
-//!   minion_id        the id that it last ran under, as text
-//!   born             its incarnation, drawn when the directory was made
-//!   master list        the newest master list that it verified, with the CA key it verified it under
-//!   routes           which masters answered at which address, if some address is not the master list's
-//!   facts            which grains were reported to the truth last, and as whom
-//!   mine             the counter of its mine reports and the names it reported
-//!   grains           grains set by `grains.setval`
-//!   journal          every job that it took: see `journal`
-//!   outbox/JID       every outcome that is not committed yet: see `outbox`
-//!   jobs/JID.{lock,started}   one supervised job each: see `supervisor`
-//!   reserve/         room for jobs on a full disk: see `reserve`
+//!   lock         locked by the one process that uses this directory
+//!   minion.key   the 32 secret bytes of the minion's identity key
+//!   minion_id    the ID under which the minion last ran, as text
+//!   born         the incarnation, generated when the directory was created
+//!   directory    the newest verified master list, with the CA key that verified it
+//!   routes       which master answered at which address, if that differs from the master list
+//!   facts        a digest of the grains last reported to the masters, and the ordinal used
+//!   mine         the counter of mine reports, and the names that were reported
+//!   grains       the grains set by `grains.setval`
+//!   journal      every job that the minion accepted (see `journal`)
+//!   outbox/JID   every job outcome that is not committed yet (see `outbox`)
+//!   jobs/JID.{lock,started}   the marker files of a supervised job (see `supervisor`)
+//!   reserve/     space reserved so that jobs can run on a full disk (see `reserve`)
 //! ```
 //!
-//! Everything here goes through [`Disk`], so that the simulation keeps it in memory; only [`lock`]
-//! needs a real file.
+//! All access goes through [`Disk`], so that the simulation can hold the directory in memory. Only
+//! [`lock`] needs a real file.
 
 use saltern_wire::codec::{CodecError, Encoded, decode, encode};
 use saltern_wire::crypto::{Identity, PublicKey, Signed};
@@ -29,49 +29,52 @@ use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// Largest of the small files, in bytes: a master list or the grains set by hand.
+/// The maximum size, in bytes, of the small files in the data directory, such as the master list or
+/// the grains set by `grains.setval`.
 const FILE_BYTES_MAX: u64 = 4 * 1024 * 1024;
 
-/// Why the data directory cannot be used. One line each.
+/// An error in using the minion's data directory. Each message is a single line.
 #[derive(Debug, thiserror::Error)]
 pub enum DirectoryError {
-    /// The system refuses.
+    /// A file system operation failed.
     #[error("{source}; the data directory {} has to be writable for the user that runs the minion", path.display())]
     Disk {
-        /// Which file or directory.
+        /// The affected file or directory.
         path: PathBuf,
-        /// What it said.
+        /// The operating system's error.
         source: std::io::Error,
     },
-    /// A file holds something else than it should.
+    /// A file has invalid content.
     #[error("{}: {cause}; restore the file or move the directory away and have the minion accepted anew", path.display())]
     Damaged {
-        /// Which file.
+        /// The damaged file.
         path: PathBuf,
-        /// What was found.
+        /// A description of the damage.
         cause: String,
     },
-    /// Another process works here.
+    /// Another process has locked the directory.
     #[error("{}: another minion (pid {pid}) works on this directory; give this one its own data_dir", path.display())]
     Taken {
-        /// The directory.
+        /// The data directory.
         path: PathBuf,
-        /// Who.
+        /// The other process's ID, as read from the lock file.
         pid: String,
     },
 }
 
-/// The data directory of one minion.
+/// A handle to the data directory of one minion.
 #[derive(Clone)]
 pub struct Directory {
     disk: Arc<dyn Disk>,
     root: PathBuf,
 }
 
-/// What is drawn when the directory is made.
+/// The stored incarnation of a minion: a number that is generated when its data directory is
+/// created.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Born {
-    /// A reinstalled minion, or one that lost its journal, has another and higher one.
+    /// The incarnation. A minion that was reinstalled or lost its journal gets a new, higher
+    /// number.
     pub incarnation: u64,
 }
 
@@ -79,12 +82,12 @@ impl Encoded for Born {
     const KIND: u8 = 200;
 }
 
-/// A master list as it is kept.
+/// The master list as a minion stores it, together with the key that verifies it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeptMasterList {
-    /// The cluster CA, whose fingerprint is pinned.
+    /// The public key of the cluster's CA, whose fingerprint the minion has pinned.
     pub ca: PublicKey,
-    /// Signed by it.
+    /// The master list, signed by `ca`.
     #[serde(rename = "directory")]
     pub master_list: Signed<MasterList>,
 }
@@ -93,12 +96,13 @@ impl Encoded for KeptMasterList {
     const KIND: u8 = 201;
 }
 
-/// Which grains the truth has of this minion.
+/// A record of the grains that this minion last reported to the masters.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReportedFacts {
-    /// As whom they were reported; a key that was deleted and accepted again has another.
+    /// The minion's ordinal at the time of the report. A minion whose key was deleted and accepted
+    /// again has a different ordinal.
     pub ordinal: Ordinal,
-    /// BLAKE3 of the encoded grains.
+    /// The BLAKE3 digest of the encoded grains.
     #[serde(with = "serde_bytes")]
     pub digest: [u8; 32],
 }
@@ -108,7 +112,9 @@ impl Encoded for ReportedFacts {
 }
 
 impl Directory {
-    /// The directory at `root`, made if need be.
+    /// Opens the data directory at `root`, and creates it and its subdirectories if necessary.
+    ///
+    /// Fails with `Disk` if a directory cannot be created.
     pub fn open(disk: Arc<dyn Disk>, root: impl Into<PathBuf>) -> Result<Self, DirectoryError> {
         let dir = Self { disk, root: root.into() };
         for path in [dir.root.clone(), dir.outbox(), dir.jobs()] {
@@ -117,47 +123,52 @@ impl Directory {
         Ok(dir)
     }
 
-    /// The directory at `root` as it is, without making anything: for reading.
+    /// Returns a handle to the data directory at `root` without creating anything. Use this for
+    /// reading.
     pub fn at(disk: Arc<dyn Disk>, root: impl Into<PathBuf>) -> Self {
         Self { disk, root: root.into() }
     }
 
-    /// Where small files are kept.
+    /// Returns the disk on which the directory is stored.
     pub fn disk(&self) -> &Arc<dyn Disk> {
         &self.disk
     }
 
-    /// The directory itself.
+    /// Returns the path of the data directory.
     pub fn root(&self) -> &Path {
         &self.root
     }
 
-    /// Where outcomes wait.
+    /// Returns the path of the outbox, the directory of job outcomes that are not committed yet.
     pub fn outbox(&self) -> PathBuf {
         self.root.join("outbox")
     }
 
-    /// Where supervised jobs leave their marks.
+    /// Returns the path of the directory that holds the marker files of supervised jobs.
     pub fn jobs(&self) -> PathBuf {
         self.root.join("jobs")
     }
 
-    /// The journal.
+    /// Returns the path of the journal, the file that records the jobs that the minion accepted.
     pub fn journal(&self) -> PathBuf {
         self.root.join("journal")
     }
 
-    /// Locked by the living supervisor of `jid`.
+    /// Returns the path of the file that the supervisor process of job `jid` locks while it is
+    /// alive.
     pub fn job_lock(&self, jid: JobId) -> PathBuf {
         self.jobs().join(format!("{jid}.lock"))
     }
 
-    /// Exists once `jid` was started, or must not be any more.
+    /// Returns the path of the marker file that exists once job `jid` has started, or must no
+    /// longer be started.
     pub fn job_started(&self, jid: JobId) -> PathBuf {
         self.jobs().join(format!("{jid}.started"))
     }
 
-    /// The id that the minion last ran under, if it ever ran.
+    /// Returns the ID under which the minion last ran, or `None` if it has never run.
+    ///
+    /// Fails if the file cannot be read or does not contain a valid ID.
     pub fn id(&self) -> Result<Option<MinionId>, DirectoryError> {
         let path = self.root.join("minion_id");
         let id = self
@@ -166,20 +177,26 @@ impl Directory {
         id.transpose().map_err(|error| DirectoryError::Damaged { path, cause: error.to_string() })
     }
 
-    /// Keeps the id beside the key, so that it outlives a change of the host's name.
+    /// Stores the minion's ID next to its key, so that the ID survives a change of the host name.
+    ///
+    /// Fails if the file cannot be written.
     pub fn keep_id(&self, id: &MinionId) -> Result<(), DirectoryError> {
-        if self.id().is_ok_and(|kept| kept.as_ref() == Some(id)) {
+        if self.id().is_ok_and(|stored| stored.as_ref() == Some(id)) {
             return Ok(());
         }
         self.write(&self.root.join("minion_id"), format!("{id}\n").as_bytes())
     }
 
-    /// Whether there is an identity key.
+    /// Returns whether the minion has an identity key.
+    ///
+    /// Fails if the key file exists but cannot be read.
     pub fn has_identity(&self) -> Result<bool, DirectoryError> {
         Ok(self.read(&self.root.join("minion.key"), 32)?.is_some())
     }
 
-    /// The identity key, made on first use.
+    /// Returns the minion's identity key, which is generated and stored on first use.
+    ///
+    /// Fails if the key file cannot be read or written, or does not have 32 bytes.
     pub fn identity(&self, entropy: &dyn Entropy) -> Result<Identity, DirectoryError> {
         let path = self.root.join("minion.key");
         if let Some(bytes) = self.read(&path, 32)? {
@@ -196,7 +213,10 @@ impl Directory {
         Ok(Identity::from_seed(seed))
     }
 
-    /// The incarnation, drawn on first use; `true` if that is now.
+    /// Returns the minion's incarnation, and whether this call created it. The incarnation is
+    /// generated and stored on first use.
+    ///
+    /// Fails if the file cannot be read, decoded or written.
     pub fn born(
         &self,
         clock: &dyn Clock,
@@ -208,8 +228,12 @@ impl Directory {
         }
     }
 
-    /// Draws a new incarnation, above `old`: seconds of the wall clock, so that a reinstalled
-    /// minion's is higher, and random below, so that two of one second differ.
+    /// Generates and stores a new incarnation that is higher than `old`.
+    ///
+    /// The high bits are the wall clock's seconds, so that a reinstalled minion gets a higher
+    /// number. The low 24 bits are random, so that two incarnations from the same second differ.
+    ///
+    /// Fails if the file cannot be written.
     pub fn be_born(
         &self,
         old: Option<Born>,
@@ -217,38 +241,52 @@ impl Directory {
         entropy: &dyn Entropy,
     ) -> Result<Born, DirectoryError> {
         let seconds = clock.wall_unix_micros() / 1_000_000;
-        let drawn = (seconds << 24) | u64::from(u32::from_be_bytes(draw::<4>(entropy)) >> 8);
-        let born = Born { incarnation: drawn.max(old.map_or(0, |old| old.incarnation + 1)) };
-        self.write(&self.root.join("born"), &encode(&born))?;
-        Ok(born)
+        let candidate = (seconds << 24) | u64::from(u32::from_be_bytes(draw::<4>(entropy)) >> 8);
+        let record = Born { incarnation: candidate.max(old.map_or(0, |old| old.incarnation + 1)) };
+        self.write(&self.root.join("born"), &encode(&record))?;
+        Ok(record)
     }
 
-    /// The kept master list.
+    /// Returns the stored master list, or `None` if there is none.
+    ///
+    /// Fails if the file cannot be read or decoded.
     pub fn master_list(&self) -> Result<Option<KeptMasterList>, DirectoryError> {
         self.read_record(&self.root.join("directory"))
     }
 
-    /// Keeps a master list.
-    pub fn keep_master_list(&self, kept: &KeptMasterList) -> Result<(), DirectoryError> {
-        self.write(&self.root.join("directory"), &encode(kept))
+    /// Stores a master list, replacing the previous one.
+    ///
+    /// Fails if the file cannot be written.
+    pub fn keep_master_list(&self, stored: &KeptMasterList) -> Result<(), DirectoryError> {
+        self.write(&self.root.join("directory"), &encode(stored))
     }
 
-    /// Which grains were reported last.
+    /// Returns the record of the grains that were last reported to the masters, or the default if
+    /// none were reported.
+    ///
+    /// Fails if the file cannot be read or decoded.
     pub fn reported_facts(&self) -> Result<ReportedFacts, DirectoryError> {
         Ok(self.read_record(&self.root.join("facts"))?.unwrap_or_default())
     }
 
-    /// Keeps which grains were reported.
+    /// Records which grains were reported to the masters.
+    ///
+    /// Fails if the file cannot be written.
     pub fn keep_reported_facts(&self, facts: &ReportedFacts) -> Result<(), DirectoryError> {
         self.write(&self.root.join("facts"), &encode(facts))
     }
 
-    /// The grains set by `grains.setval`, as JSON, so that people can read and mend them.
+    /// Returns the grains set by `grains.setval`. They are stored as JSON, so that operators can
+    /// read and fix them.
+    ///
+    /// Fails if the file cannot be read or does not contain a JSON object.
     pub fn grains(&self) -> Result<Map, DirectoryError> {
         self.map("grains")
     }
 
-    /// The JSON object in the file `name`; an empty one if there is none.
+    /// Returns the JSON object in the file `name`, or an empty object if the file does not exist.
+    ///
+    /// Fails if the file cannot be read or does not contain a JSON object.
     pub fn map(&self, name: &str) -> Result<Map, DirectoryError> {
         let path = self.root.join(name);
         let Some(bytes) = self.read(&path, FILE_BYTES_MAX)? else { return Ok(Map::new()) };
@@ -262,27 +300,37 @@ impl Directory {
         }
     }
 
-    /// Keeps grains set by hand.
+    /// Stores the grains set by `grains.setval`.
+    ///
+    /// Fails if the file cannot be written.
     pub fn keep_grains(&self, grains: &Map) -> Result<(), DirectoryError> {
         self.keep_map("grains", grains)
     }
 
-    /// Puts a JSON object in place of the file `name`.
+    /// Replaces the file `name` with `map`, as JSON.
+    ///
+    /// Fails if the file cannot be written.
     pub fn keep_map(&self, name: &str, map: &Map) -> Result<(), DirectoryError> {
         self.write(&self.root.join(name), Value::Object(map.clone()).to_string().as_bytes())
     }
 
-    /// The record in the file `name`, `None` if there is none.
+    /// Returns the record in the file `name`, or `None` if the file does not exist.
+    ///
+    /// Fails if the file cannot be read or decoded.
     pub fn record<T: Encoded>(&self, name: &str) -> Result<Option<T>, DirectoryError> {
         self.read_record(&self.root.join(name))
     }
 
-    /// Puts a record in place of the file `name`.
+    /// Replaces the file `name` with the encoded `record`.
+    ///
+    /// Fails if the file cannot be written.
     pub fn keep_record<T: Encoded>(&self, name: &str, record: &T) -> Result<(), DirectoryError> {
         self.write(&self.root.join(name), &encode(record))
     }
 
-    /// Forgets the marks of a job that is settled.
+    /// Removes the marker files of a job that is finished.
+    ///
+    /// Fails if a file cannot be removed.
     pub fn forget_job(&self, jid: JobId) -> Result<(), DirectoryError> {
         for path in [self.job_started(jid), self.job_lock(jid)] {
             self.disk.remove(&path).map_err(|source| DirectoryError::Disk { path, source })?;
@@ -312,27 +360,35 @@ impl Directory {
     }
 }
 
-/// Holds the data directory for this process until it is dropped or the process ends.
+/// An exclusive lock on the data directory. It is released when it is dropped or the process exits.
 #[derive(Debug)]
 pub struct DirectoryLock(
     #[expect(dead_code, reason = "the lock is held by the open file")] std::fs::File,
 );
 
-/// Takes the directory for this process. Makes it if need be, on the real file system.
+/// Locks the data directory at `root` for this process, and creates the directory if necessary.
+/// This always uses the real file system.
+///
+/// Fails with `Locked` if another process holds the lock, and with `Disk` if the directory or the
+/// lock file cannot be created or accessed.
 pub fn lock(root: &Path) -> Result<DirectoryLock, DirectoryError> {
     use rustix::fs::{FlockOperation, flock};
     use std::io::{Read, Write};
     use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 
-    let disk = |path: &Path| {
-        let shown = path.display().to_string();
+    let disk_error = |path: &Path| {
+        let path_text = path.display().to_string();
         move |error: std::io::Error| DirectoryError::Disk {
             path: root.into(),
-            source: std::io::Error::new(error.kind(), format!("{shown}: {error}")),
+            source: std::io::Error::new(error.kind(), format!("{path_text}: {error}")),
         }
     };
 
-    std::fs::DirBuilder::new().recursive(true).mode(0o700).create(root).map_err(disk(root))?;
+    std::fs::DirBuilder::new()
+        .recursive(true)
+        .mode(0o700)
+        .create(root)
+        .map_err(disk_error(root))?;
     let path = root.join("lock");
     let mut options = std::fs::OpenOptions::new();
     let mut file = options
@@ -342,16 +398,19 @@ pub fn lock(root: &Path) -> Result<DirectoryLock, DirectoryError> {
         .truncate(false)
         .mode(0o600)
         .open(&path)
-        .map_err(disk(&path))?;
+        .map_err(disk_error(&path))?;
+
+    // If another process holds the lock, report the PID that it wrote into the file.
     if flock(&file, FlockOperation::NonBlockingLockExclusive).is_err() {
         let mut pid = String::new();
-        file.take(20).read_to_string(&mut pid).map_err(disk(&path))?;
+        file.take(20).read_to_string(&mut pid).map_err(disk_error(&path))?;
         return Err(DirectoryError::Taken { path: root.into(), pid: pid.trim().to_owned() });
     }
 
-    file.set_len(0).map_err(disk(&path))?;
+    file.set_len(0).map_err(disk_error(&path))?;
 
-    // The pid is only for the message above, and a minion has to start on a full disk.
+    // Ignore a failed write. The PID is only used in the error above, and a minion must be able to
+    // start on a full disk.
     let _ = file.write_all(std::process::id().to_string().as_bytes());
     Ok(DirectoryLock(file))
 }

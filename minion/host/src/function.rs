@@ -5,37 +5,38 @@
 use crate::{Args, Context, Host, HostMut, Outcomes};
 use futures::future::BoxFuture;
 
-/// The code of a function. The variant decides which thread runs it and which handle it gets.
+/// The code of an execution function. The variant determines which thread runs the code and which
+/// handle to the host it gets.
 #[derive(Clone, Copy)]
 pub enum Body {
-    /// Returns within microseconds, so it runs on the caller's thread.
+    /// A function that returns within microseconds, and so runs on the caller's thread.
     Now(fn(&Context, &Args) -> Outcomes),
-    /// Reads fixed files or asks the kernel, on a thread that may block.
+    /// A function that reads fixed files or queries the kernel, on a thread that may block.
     Blocking(fn(&Context, &Args) -> Outcomes),
-    /// Waits asynchronously, for example for a command.
+    /// An asynchronous function, such as one that waits for a command.
     Later(fn(Context, Args) -> BoxFuture<'static, Outcomes>),
-    /// Reads the host, on a thread that may block.
+    /// A function that reads the host, on a thread that may block.
     Reads(fn(&Host, &Args) -> Outcomes),
-    /// Changes the host, on a thread that may block.
+    /// A function that changes the host, on a thread that may block.
     Writes(fn(&HostMut, &Args) -> Outcomes),
 }
 
-/// The implementation of one row of the catalog.
+/// The implementation of one execution function from the function catalog.
 #[derive(Clone, Copy)]
 pub struct Function {
-    /// The name of the row, as `module.function`.
+    /// The function's name in the catalog, as `module.function`.
     pub name: &'static str,
-    /// The code.
+    /// The function's code.
     pub body: Body,
 }
 
 impl Function {
-    /// Creates a function that returns at once and does not look at the host.
+    /// Creates a function that returns immediately and does not access the host.
     pub const fn now(name: &'static str, body: fn(&Context, &Args) -> Outcomes) -> Self {
         Self { name, body: Body::Now(body) }
     }
 
-    /// Creates a function that reads fixed files or asks the kernel.
+    /// Creates a function that reads fixed files or queries the kernel.
     pub const fn blocking(name: &'static str, body: fn(&Context, &Args) -> Outcomes) -> Self {
         Self { name, body: Body::Blocking(body) }
     }
@@ -50,8 +51,8 @@ impl Function {
 
     /// Creates a function that reads the host.
     ///
-    /// Its row must not be pure. The function may hang on a mount or a program, so it needs a
-    /// supervisor process.
+    /// The catalog must not mark the function as pure. The function can hang on a mount or a
+    /// program, so it needs a supervisor process.
     pub const fn reads(name: &'static str, body: fn(&Host, &Args) -> Outcomes) -> Self {
         Self { name, body: Body::Reads(body) }
     }

@@ -1,14 +1,18 @@
-//! What execution and state functions are made of. This crate has no function of Salt:
-//! `saltern_modules` has the tables.
+//! The building blocks of execution functions and state functions. The Salt functions themselves
+//! are in `saltern_modules`.
 //!
 //! ```text
-//!   Args ──► Function ──► Returned               Host      looks: files, programs, accounts, sources, the state tree
-//!   Args ──► State ─────► Found ─► StateResult   HostMut   changes
+//!   Args ──► execution function ──► return value
+//!   Args ──► state function ──────► outcome of its check ──► StateResult
+//!
+//!   Host      read-only access to files, programs, accounts, sources and the state tree
+//!   HostMut   access that can change the host
 //! ```
 //!
-//! [`dir`] is the minion's data directory, which the agent and the state runs both use.
+//! [`dir`] manages the minion's data directory, which both the agent and state runs use.
 //!
-//! **Invariant.** A [`Host`] has no method that writes, and a state's look gets nothing else.
+//! **Invariant.** A [`Host`] has no method that writes, and the check phase of a state only gets a
+//! [`Host`].
 
 pub mod args;
 mod call;

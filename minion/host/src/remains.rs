@@ -1,15 +1,19 @@
-//! The processes that are left of a job that was killed, ran out of time, or lost its supervisor.
+//! Finds and kills the processes that remain after a job was killed, timed out or lost its
+//! supervisor.
+//!
+//! A job's supervisor process calls `setsid` and has `SALTERN_JOB=JID` in its environment. Its
+//! descendants inherit both the Unix session and the variable:
 //!
 //! ```text
-//!   supervisor: setsid, SALTERN_JOB=JID in its environment ── sh -c … ── whatever it started     one session
+//!   supervisor ── sh -c … ── programs started by the command      (one session)
 //! ```
 //!
-//! **Invariants.** A session is a job's only if a process in it carries the job's name in its
-//! environment: a number that the system gave to another process meanwhile is never killed. What
-//! left the session by itself, as a daemon does, is left alone.
+//! **Invariants.** A session belongs to a job only if one of its processes has the job's ID in its
+//! environment. A process is therefore never killed just because the kernel reused a PID. Processes
+//! that left the session, as daemons do, are not killed.
 //!
-//! **It refuses** to guess: a session none of whose processes carries the name (all of them cleared
-//! their environment) is no job's, and its processes run on.
+//! This module does not guess. If all processes of a session have cleared their environment, the
+//! session is not attributed to any job, and its processes keep running.
 
 use procfs::process::{Stat, all_processes};
 use rustix::io::Errno;
@@ -17,28 +21,36 @@ use rustix::process::{Pid, Signal, getpid, kill_process};
 use saltern_wire::JobId;
 use std::io;
 
-/// The variable that carries a job's name through everything that its supervisor starts.
+/// The environment variable that marks every process started by a job's supervisor with the job's
+/// ID.
 pub const JOB_VARIABLE: &str = "SALTERN_JOB";
 
-/// Kills whatever of `jid` still lives in the session that `supervisor` led, and tells how many
-/// processes that were. Call it again until it says 0: what is being forked while it looks is found
-/// the next time.
+/// Kills the remaining processes of job `jid`, and returns how many there were. `supervisor` is the
+/// PID of the job's supervisor, which is also the ID of the job's session.
+///
+/// Call this repeatedly until it returns 0, because a process that is forked during the scan is
+/// only found by the next call.
+///
+/// Fails if the processes cannot be listed.
 pub fn end(jid: JobId, supervisor: u32) -> io::Result<usize> {
     let members = members(i64::from(supervisor))?;
-    let name = format!("{JOB_VARIABLE}={jid}");
-    if !members.iter().any(|pid| carries(*pid, &name)) {
+    let env_entry = format!("{JOB_VARIABLE}={jid}");
+    if !members.iter().any(|pid| carries(*pid, &env_entry)) {
         return Ok(0);
     }
 
     for pid in &members {
-        // It may have ended since it was listed.
+        // The process may have exited since it was listed.
         let _ = kill_process(*pid, Signal::KILL);
     }
     Ok(members.len())
 }
 
-/// Kills the other processes of this process's session whose [`JOB_VARIABLE`] is `mark`, and says
-/// for the operator what runs on.
+/// Kills the other processes of a job from within the job's own session. `mark` is the job's value
+/// of [`JOB_VARIABLE`].
+///
+/// Returns a message for the operator that lists the job's surviving processes: those that left the
+/// session, and those that this process has no permission to kill.
 pub fn end_own(mark: &str) -> String {
     let processes = match processes() {
         Ok(processes) => processes,
@@ -49,61 +61,65 @@ pub fn end_own(mark: &str) -> String {
         }
     };
 
-    let own = getpid();
-    let name = format!("{JOB_VARIABLE}={mark}");
-    let mut daemons = Vec::new();
+    let own_pid = getpid();
+    let env_entry = format!("{JOB_VARIABLE}={mark}");
+    let mut survivors = Vec::new();
 
-    // A supervisor leads a session that is its job's alone, whatever became of the mark in there.
-    let jobs_session = carries(own, &name).then(|| i64::from(own.as_raw_nonzero().get()));
-    let is_jobs = |(pid, session): &&(Pid, i64)| {
-        *pid != own && (Some(*session) == jobs_session || carries(*pid, &name))
+    // If this process is the job's supervisor, its whole session belongs to the job. That includes
+    // processes that have removed the mark from their environment.
+    let job_session =
+        carries(own_pid, &env_entry).then(|| i64::from(own_pid.as_raw_nonzero().get()));
+    let belongs_to_job = |(pid, session): &&(Pid, i64)| {
+        *pid != own_pid && (Some(*session) == job_session || carries(*pid, &env_entry))
     };
-    for (pid, session) in processes.iter().filter(is_jobs) {
-        if !processes.contains(&(own, *session))
-            || kill_process(*pid, Signal::KILL) == Err(Errno::PERM)
-        {
+
+    // Kill the job's processes in this session, and collect the names of all that survive.
+    for (pid, session) in processes.iter().filter(belongs_to_job) {
+        let has_detached = !processes.contains(&(own_pid, *session));
+        if has_detached || kill_process(*pid, Signal::KILL) == Err(Errno::PERM) {
             let program = std::fs::read_to_string(format!("/proc/{}/comm", pid.as_raw_nonzero()))
                 .unwrap_or_default();
-            daemons.push(format!("{} (pid {})", program.trim(), pid.as_raw_nonzero()));
+            survivors.push(format!("{} (pid {})", program.trim(), pid.as_raw_nonzero()));
         }
     }
 
-    if daemons.is_empty() {
+    if survivors.is_empty() {
         return "Its processes were ended; none was found to run on.".into();
     }
 
     format!(
         "Its processes were ended, except these, which had detached and run on: {}.",
-        daemons.join(", ")
+        survivors.join(", ")
     )
 }
 
-/// The living processes of a session.
+/// Returns the live processes of a Unix session.
 fn members(session: i64) -> io::Result<Vec<Pid>> {
     Ok(processes()?.into_iter().filter(|(_, of)| *of == session).map(|(pid, _)| pid).collect())
 }
 
-/// Returns all living processes, each with its session.
+/// Returns all live processes, as (PID, session ID).
 fn processes() -> io::Result<Vec<(Pid, i64)>> {
     let mut processes = Vec::new();
     for process in all_processes().map_err(io::Error::other)? {
-        // The process may have ended since it was listed.
+        // The process may have exited since it was listed.
         let Ok(stat) = process.and_then(|process| process.stat()) else { continue };
         processes.extend(Pid::from_raw(stat.pid).zip(session_of_living(&stat)));
     }
     Ok(processes)
 }
 
-/// Returns the session of a process, or `None` if the process only waits to be reaped.
+/// Returns the session ID of a process, or `None` if the process is dead and waiting to be reaped.
 fn session_of_living(stat: &Stat) -> Option<i64> {
     let is_dead = matches!(stat.state, 'Z' | 'X');
     (!is_dead).then_some(i64::from(stat.session))
 }
 
-fn carries(pid: Pid, name: &str) -> bool {
+/// Returns whether the environment of process `pid` contains `env_entry`, given as `NAME=value`.
+fn carries(pid: Pid, env_entry: &str) -> bool {
     let environment =
         std::fs::read(format!("/proc/{}/environ", pid.as_raw_nonzero())).unwrap_or_default();
-    environment.split(|byte| *byte == 0).any(|variable| variable == name.as_bytes())
+    environment.split(|byte| *byte == 0).any(|variable| variable == env_entry.as_bytes())
 }
 
 #[cfg(test)]
@@ -126,28 +142,30 @@ mod tests {
     }
 
     #[test]
+    #[expect(clippy::disallowed_methods, reason = "this test has no runtime for a sleep to block")]
     fn a_session_of_another_program_is_left_alone() {
         let jid = JobId::mint(LogicalTime::from_unix_micros(1_795_392_390_000_000), 1);
 
-        // A session of its own: the one that this test runs in may have begun outside of what /proc
-        // shows here.
-        let mut stranger = std::process::Command::new("setsid")
+        // Start an unrelated process in a new session, and wait until that session exists. The
+        // test's own session cannot be used, because it may have started outside this PID
+        // namespace.
+        let mut unrelated = std::process::Command::new("setsid")
             .args(["sleep", "60"])
             .spawn()
             .expect("setsid and sleep");
-        let session = stranger.id();
-        let leads = || members(i64::from(session)).expect("read").len() == 1;
-        let mut looks = 0;
-        while !leads() && looks < 500 {
+        let session = unrelated.id();
+        let leads_session = || members(i64::from(session)).expect("read").len() == 1;
+        let mut attempts = 0;
+        while !leads_session() && attempts < 500 {
             std::thread::sleep(std::time::Duration::from_millis(10));
-            looks += 1;
+            attempts += 1;
         }
 
-        let ended = end(jid, session).expect("looked");
-        let lives = stranger.try_wait().expect("ours").is_none();
-        stranger.kill().expect("ours");
-        stranger.wait().expect("ours");
-        assert!(looks < 500, "it leads a session");
-        assert_eq!((ended, lives), (0, true));
+        let killed_count = end(jid, session).expect("looked");
+        let is_alive = unrelated.try_wait().expect("ours").is_none();
+        unrelated.kill().expect("ours");
+        unrelated.wait().expect("ours");
+        assert!(attempts < 500, "it leads a session");
+        assert_eq!((killed_count, is_alive), (0, true));
     }
 }

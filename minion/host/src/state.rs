@@ -1,14 +1,17 @@
-//! What a state function is: a look at the host, and the act that the look found necessary.
+//! State functions and their two phases. The check phase compares the host with the desired state.
+//! If a change is needed, the check returns a prediction of the result and a closure that applies
+//! the change.
 //!
 //! ```text
-//!   look(&Host, args) ─┬─ AsWanted
-//!                      ├─ Differs(change) ─┬─ test=True: what it foretold
-//!                      └─ Unknown(change) ─┴─ otherwise: act(&HostMut)
+//!   check(&Host, args) ─┬─ InSync
+//!                       ├─ NeedsChange(change) ─┬─ test=True: report the prediction
+//!                       └─ MayChange(change) ───┴─ otherwise: apply(&HostMut)
 //! ```
 //!
-//! **Invariants.** A look gets a handle that cannot write, and is not told whether an act will
-//! follow: `test=True` and a real run decide by the same code. What an earlier state may still
-//! bring, such as a user or a directory, is missed by the act, not by the look.
+//! **Invariants.** A check gets a handle that cannot write, and has no way to find out whether the
+//! change will be applied. `test=True` and a real run therefore make their decisions with the same
+//! code. If something is missing that an earlier state could still create, such as a user or a
+//! directory, the apply phase fails and the check does not.
 
 use crate::host::{Host, HostMut};
 use crate::{Args, FunctionError, UsageError};
@@ -16,74 +19,80 @@ use saltern_wire::catalog::{Parameter, usage};
 use saltern_wire::{Map, StateResult, Value};
 use serde_json::json;
 
-/// Compares the host with what the arguments ask for.
+/// The check phase of a state function. It compares the host with the desired state that the
+/// arguments describe.
 pub type Look = fn(&Host, &Args) -> Looked;
 
-/// What every look gives.
+/// The result of the check phase of a state function.
 pub type Looked = Result<Found, FunctionError>;
 
-/// One state function of the table.
+/// The definition of one state function, such as `file.managed`.
 #[derive(Clone, Copy)]
 pub struct State {
-    /// `module.function`.
+    /// The function's name, as `module.function`.
     pub name: &'static str,
-    /// What it makes sure of, in a line or a few.
+    /// A short description of what the function ensures.
     pub doc: &'static str,
-    /// What it takes.
+    /// The function's parameters.
     pub parameters: &'static [Parameter],
-    /// Its look.
+    /// The function's check phase.
     pub look: Look,
-    /// Salt's `mod_watch`: its look when a watched state has changed.
+    /// The check phase to use when a watched state has changed, like Salt's `mod_watch`. `None` if
+    /// the function does not react to `watch`.
     pub watch: Option<Look>,
 }
 
-/// What a look found.
+/// The conclusion of a state's check phase: whether the host needs a change, and how to make it.
 pub enum Found {
-    /// Nothing is to be done; the comment.
+    /// The host is already in the desired state. Contains the comment to report.
     AsWanted(String),
-    /// The host differs from what is wanted.
+    /// The host differs from the desired state.
     Differs(Change),
-    /// Only acting shows whether anything changes, as with a command.
+    /// Only applying the state can show whether anything changes, as with running a command.
     Unknown(Change),
 }
 
-/// A change that has not been made yet.
+/// A change to the host that a state's check has prepared but that has not been applied yet.
 pub struct Change {
-    /// What `test=True` reports.
+    /// The predicted result, which `test=True` reports.
     pub foretold: StateResult,
+    /// The closure that makes the change.
     act: Box<Act>,
+    /// The closure that `test=True` runs instead of reporting `predicted`, if there is one.
     trial: Option<Box<Act>>,
 }
 
+/// The apply phase of a state function. It changes the host and returns the state's result.
 type Act = dyn FnOnce(&HostMut) -> Result<StateResult, FunctionError>;
 
 impl State {
-    /// One that does not react to `watch`.
+    /// Creates a state function that does not react to `watch`.
     pub const fn new(
         name: &'static str,
         doc: &'static str,
         parameters: &'static [Parameter],
-        look: Look,
+        check: Look,
     ) -> Self {
-        Self { name, doc, parameters, look, watch: None }
+        Self { name, doc, parameters, look: check, watch: None }
     }
 
-    /// The same with a look for when a watched state has changed.
-    pub const fn on_watch(self, look: Look) -> Self {
-        Self { watch: Some(look), ..self }
+    /// Sets the check to run when a watched state has changed.
+    pub const fn on_watch(self, check: Look) -> Self {
+        Self { watch: Some(check), ..self }
     }
 
-    /// `name(parameters)`.
+    /// Returns the function's signature, as `name(parameters)`.
     pub fn usage(&self) -> String {
         usage(self.name, self.parameters)
     }
 
-    /// Whether its signature names this parameter.
+    /// Returns whether the function declares a parameter called `name`. `*args` and `**kwargs` do
+    /// not count.
     pub fn takes(&self, name: &str) -> bool {
         self.parameters.iter().any(|parameter| parameter.is_single() && parameter.name == name)
     }
 
-    /// Binds the arguments of a declaration to the parameters.
+    /// Binds the arguments of a state declaration to the function's parameters.
     ///
     /// Fails if a required argument is missing, or if an argument is unknown.
     pub fn bind(&self, arguments: &Map) -> Result<Args, UsageError> {
@@ -91,101 +100,120 @@ impl State {
             .map_err(|error| UsageError::new(self.name, self.parameters, &error))
     }
 
-    /// Looks, and acts unless `test` is set.
+    /// Checks the host and, unless `test` is set, applies the necessary change. An error is
+    /// reported as a failed result.
     pub fn run(&self, host: &HostMut, arguments: &Map, test: bool) -> StateResult {
         self.run_look(self.look, host, arguments, test)
     }
 
-    /// The same for a watched state that has changed; `None` if this function does not react to
-    /// that.
+    /// Runs the function's reaction to a change in a watched state. Nothing is applied if `test` is
+    /// set.
+    ///
+    /// Returns `None` if this function does not react to `watch`.
     pub fn run_watch(&self, host: &HostMut, arguments: &Map, test: bool) -> Option<StateResult> {
         Some(self.run_look(self.watch?, host, arguments, test))
     }
 
-    fn run_look(&self, look: Look, host: &HostMut, arguments: &Map, test: bool) -> StateResult {
-        let args = self.bind(arguments).map_err(|error| error.to_string());
-        let report = args.and_then(|args| {
-            let report = look(host, &args)
-                .and_then(|found| if test { found.test(host) } else { found.act(host) });
-            report.map_err(|failure| self.explain(&failure))
-        });
-        report.unwrap_or_else(StateResult::failure)
+    /// Binds `arguments`, runs `check`, and then predicts or applies the change, depending on
+    /// `test`.
+    fn run_look(&self, check: Look, host: &HostMut, arguments: &Map, test: bool) -> StateResult {
+        let args = match self.bind(arguments) {
+            Ok(args) => args,
+            Err(usage_error) => return StateResult::failure(usage_error.to_string()),
+        };
+
+        check(host, &args)
+            .and_then(|outcome| if test { outcome.test(host) } else { outcome.act(host) })
+            .unwrap_or_else(|error| StateResult::failure(self.explain(&error)))
     }
 
-    fn explain(&self, failure: &FunctionError) -> String {
-        failure.explain(self.name, self.parameters)
+    fn explain(&self, error: &FunctionError) -> String {
+        error.explain(self.name, self.parameters)
     }
 }
 
 impl Found {
-    /// Nothing is to be done.
+    /// Reports that the host is already in the desired state. Never fails.
     pub fn as_wanted(comment: impl Into<String>) -> Looked {
         Ok(Self::AsWanted(comment.into()))
     }
 
-    /// The host differs as `foretold` says, and `act` mends that.
+    /// Reports that the host needs a change. `test=True` shows `predicted`, and a real run calls
+    /// `apply`.
     pub fn differs(
-        foretold: StateResult,
-        act: impl FnOnce(&HostMut) -> Result<StateResult, FunctionError> + 'static,
+        predicted: StateResult,
+        apply: impl FnOnce(&HostMut) -> Result<StateResult, FunctionError> + 'static,
     ) -> Looked {
-        Ok(Self::Differs(Change::new(StateResult { result: None, ..foretold }, act)))
+        Ok(Self::Differs(Change::new(StateResult { result: None, ..predicted }, apply)))
     }
 
-    /// The same where the look knows the `changes`. The comments are "SUBJECT is set to be VERB"
-    /// and "SUBJECT has been VERB".
+    /// Reports that the host needs a change whose `changes` are known in advance.
+    ///
+    /// The state's comment is "SUBJECT is set to be VERB" under `test=True`, and "SUBJECT has been
+    /// VERB" after `apply` has succeeded.
     pub fn to_be(
         subject: &str,
         verb: &str,
         changes: Value,
-        act: impl FnOnce(&HostMut) -> Result<(), FunctionError> + 'static,
+        apply: impl FnOnce(&HostMut) -> Result<(), FunctionError> + 'static,
     ) -> Looked {
         let done = StateResult::new(format!("{subject} has been {verb}"), changes.clone());
         Self::differs(StateResult::new(format!("{subject} is set to be {verb}"), changes), |host| {
-            act(host).map(|()| done)
+            apply(host).map(|()| done)
         })
     }
 
-    /// Only `act` can tell what changes.
+    /// Reports that only running `apply` can show what changes. `test=True` shows `predicted`.
     pub fn unknown(
-        foretold: StateResult,
-        act: impl FnOnce(&HostMut) -> Result<StateResult, FunctionError> + 'static,
+        predicted: StateResult,
+        apply: impl FnOnce(&HostMut) -> Result<StateResult, FunctionError> + 'static,
     ) -> Looked {
-        Ok(Self::Unknown(Change::new(StateResult { result: None, may_run: true, ..foretold }, act)))
+        Ok(Self::Unknown(Change::new(
+            StateResult { result: None, may_run: true, ..predicted },
+            apply,
+        )))
     }
 
-    /// Something is not there that an earlier state may still bring: `test=True` says so, and a
-    /// real run fails.
-    pub fn lacking(complaint: String) -> Looked {
-        let comment =
-            format!("{complaint}. This state will fail unless an earlier one provides it");
-        Self::differs(StateResult::new(comment, json!({"pending": complaint})), |_| {
-            Err(FunctionError::Failed(complaint))
+    /// Reports that a prerequisite is missing, which an earlier state could still provide.
+    /// `test=True` reports a pending change with a warning, and a real run fails with `problem`.
+    pub fn lacking(problem: String) -> Looked {
+        let comment = format!("{problem}. This state will fail unless an earlier one provides it");
+        Self::differs(StateResult::new(comment, json!({"pending": problem})), |_| {
+            Err(FunctionError::Failed(problem))
         })
     }
 
-    /// For a look that asks a program or a server, which an earlier state may still bring: its
-    /// failure is [`Found::lacking`].
-    pub fn or_lacking(looked: Looked) -> Looked {
-        if let Err(FunctionError::Failed(complaint)) = looked {
-            Self::lacking(complaint)
+    /// Converts a [`FunctionError::Failed`] from a check into
+    /// [`CheckOutcome::missing_prerequisite`], and passes other results through.
+    ///
+    /// Use this for a check that queries a program or server that an earlier state could still
+    /// install.
+    pub fn or_lacking(result: Looked) -> Looked {
+        if let Err(FunctionError::Failed(problem)) = result {
+            Self::lacking(problem)
         } else {
-            looked
+            result
         }
     }
 
+    /// Returns the result for `test=True`: that of the change's dry-run closure if a `MayChange`
+    /// has one, and otherwise the prediction.
     fn test(self, host: &HostMut) -> Result<StateResult, FunctionError> {
-        let Self::Unknown(Change { trial: Some(trial), .. }) = self else {
+        let Self::Unknown(Change { trial: Some(dry_run), .. }) = self else {
             return Ok(self.foretell());
         };
 
-        let report = trial(host)?;
+        let report = dry_run(host)?;
+
+        // A successful dry run that reports changes has the result `None`, as those changes are
+        // still pending.
         Ok(StateResult {
             result: report.result.filter(|good| !good || report.changes == json!({})),
             ..report
         })
     }
 
-    /// What the look expects.
+    /// Returns the predicted result, without running anything.
     pub fn foretell(self) -> StateResult {
         match self {
             Self::AsWanted(comment) => StateResult::unchanged(comment),
@@ -193,7 +221,9 @@ impl Found {
         }
     }
 
-    /// Makes the change, if there is one.
+    /// Applies the change, if one is needed, and returns the state's result.
+    ///
+    /// Fails if the run was stopped or the change fails.
     pub fn act(self, host: &HostMut) -> Result<StateResult, FunctionError> {
         match self {
             Self::AsWanted(comment) => Ok(StateResult::unchanged(comment)),
@@ -203,20 +233,21 @@ impl Found {
 }
 
 impl Change {
-    /// A change of which `test=True` reports exactly `foretold`.
+    /// Creates a change for which `test=True` reports exactly `predicted`, and a real run calls
+    /// `apply`.
     pub fn new(
-        foretold: StateResult,
-        act: impl FnOnce(&HostMut) -> Result<StateResult, FunctionError> + 'static,
+        predicted: StateResult,
+        apply: impl FnOnce(&HostMut) -> Result<StateResult, FunctionError> + 'static,
     ) -> Self {
-        Self { foretold, act: Box::new(act), trial: None }
+        Self { foretold: predicted, act: Box::new(apply), trial: None }
     }
 
-    /// Lets `test=True` run `trial`: a command of which the tree promises that it only tells what
-    /// would change.
+    /// Makes `test=True` run `dry_run`. Use this for a command that the SLS author declares to only
+    /// report what would change.
     pub fn with_trial(
         self,
-        trial: impl FnOnce(&HostMut) -> Result<StateResult, FunctionError> + 'static,
+        dry_run: impl FnOnce(&HostMut) -> Result<StateResult, FunctionError> + 'static,
     ) -> Self {
-        Self { trial: Some(Box::new(trial)), ..self }
+        Self { trial: Some(Box::new(dry_run)), ..self }
     }
 }

@@ -1,25 +1,31 @@
-//! Arguments that become words on a program's command line, or fields of a configuration file.
+//! Validates arguments that end up on a program's command line or in a field of a configuration
+//! file.
 //!
-//! **Invariant.** What passes here can neither be taken for an option nor begin another line.
+//! **Invariant.** A validated word cannot be mistaken for an option, and a validated word or line
+//! cannot start a new line.
 
 use crate::{Args, ArgumentError};
 
-/// `text`, if it consists of letters, digits and `signs`, and does not begin with a hyphen. `what`
-/// names it in the error.
-pub fn word(what: &str, text: &str, signs: &str) -> Result<String, ArgumentError> {
+/// Validates and returns `text` as a single command-line word. `what` names the value in the error.
+///
+/// Fails if `text` is empty, starts with a hyphen, or has a character that is neither alphanumeric
+/// nor in `extra_chars`.
+pub fn word(what: &str, text: &str, extra_chars: &str) -> Result<String, ArgumentError> {
     if text.is_empty()
         || text.starts_with('-')
-        || !text.chars().all(|c| c.is_alphanumeric() || signs.contains(c))
+        || !text.chars().all(|c| c.is_alphanumeric() || extra_chars.contains(c))
     {
         return Err(ArgumentError(format!(
-            "{text:?} is not valid as {what}: use letters, digits and `{signs}`, \
+            "{text:?} is not valid as {what}: use letters, digits and `{extra_chars}`, \
              and no hyphen in front"
         )));
     }
     Ok(text.to_owned())
 }
 
-/// `text`, if it is a single line. The error leaves the text out, which may be a password.
+/// Validates and returns `text` as a single line. `what` names the value in the error.
+///
+/// Fails if `text` contains a line break or NUL. The error omits the text, which may be a password.
 pub fn line(what: &str, text: &str) -> Result<String, ArgumentError> {
     if text.contains(['\n', '\r', '\0']) {
         return Err(ArgumentError(format!("{what} has to be a single line")));
@@ -27,7 +33,8 @@ pub fn line(what: &str, text: &str) -> Result<String, ArgumentError> {
     Ok(text.to_owned())
 }
 
-/// The bytes of a size such as `512`, `64k` or `1.5GB`, in powers of 1024.
+/// Parses a size such as `512`, `64k` or `1.5GB` into bytes. Units are powers of 1024. Returns
+/// `None` if the size is malformed.
 pub fn bytes(size: &str) -> Option<i64> {
     let size = size.trim().to_lowercase();
     let number = size.trim_end_matches(char::is_alphabetic);
@@ -36,28 +43,38 @@ pub fn bytes(size: &str) -> Option<i64> {
     Some((number.parse::<f64>().ok()? * (1_u64 << (10 * power)) as f64) as i64)
 }
 
-/// The text of a file with these lines.
+/// Joins `lines` into the text of a file, with a newline after each line.
 pub fn file_of(lines: impl IntoIterator<Item: AsRef<str>>) -> String {
     lines.into_iter().fold(String::new(), |text, line| text + line.as_ref() + "\n")
 }
 
 impl Args {
-    /// A required [`word`].
-    pub fn word(&self, name: &str, signs: &str) -> Result<String, ArgumentError> {
-        word(name, &self.required_text(name)?, signs)
+    /// Returns the argument `name`, validated by [`checked_word`].
+    ///
+    /// Fails if the argument is absent or is not a valid word.
+    pub fn word(&self, name: &str, extra_chars: &str) -> Result<String, ArgumentError> {
+        word(name, &self.required_text(name)?, extra_chars)
     }
 
-    /// An optional [`line`].
+    /// Returns the argument `name` as a string, or `None` if it is absent.
+    ///
+    /// Fails if the argument is not a single line of text.
     pub fn line(&self, name: &str) -> Result<Option<String>, ArgumentError> {
         self.text(name)?.map(|text| line(name, &text)).transpose()
     }
 
-    /// The same, where an empty text and `False` count as not given: templates write these.
+    /// Returns the argument `name` as a string, or `None` if it is absent, empty or `False`.
+    /// Templates write the last two for an unset value.
+    ///
+    /// Fails if the argument is not a single line of text.
     pub fn filled_line(&self, name: &str) -> Result<Option<String>, ArgumentError> {
         self.filled(name).map_or(Ok(None), |_| self.line(name))
     }
 
-    /// A list, or a text with commas.
+    /// Returns the items of the argument `name`, which is a list or a comma-separated string. An
+    /// absent, false or empty argument has no items.
+    ///
+    /// Fails if an item is not a string, number or boolean.
     pub fn items(&self, name: &str) -> Result<Vec<String>, ArgumentError> {
         let Some(value) = self.filled(name) else { return Ok(Vec::new()) };
         match value.as_str() {
@@ -71,7 +88,10 @@ impl Args {
         }
     }
 
-    /// Of pairs of parameter and switch, the switches whose parameter is true.
+    /// Translates boolean arguments to command-line switches. `table` holds (parameter, switch)
+    /// pairs, and the result has the switch of each parameter that is true.
+    ///
+    /// Fails if one of these arguments is not a boolean.
     pub fn switches(
         &self,
         table: &[(&str, &'static str)],
@@ -80,7 +100,10 @@ impl Args {
         set.filter_map(Result::transpose).collect()
     }
 
-    /// Of pairs of parameter and option, `option=value` for each value that the parameter has.
+    /// Translates arguments to command-line options. `table` holds (parameter, option) pairs, and
+    /// the result has `option=value` for each non-empty value of each parameter.
+    ///
+    /// Fails if a value is not a single line of text.
     pub fn options(&self, table: &[(&str, &str)]) -> Result<Vec<String>, ArgumentError> {
         let mut words = Vec::new();
         for (name, option) in table.iter().filter(|(name, _)| self.filled(name).is_some()) {

@@ -1,6 +1,6 @@
-//! The states `alias.*`: mail aliases in aliases(5).
+//! The `alias.*` states, which manage mail aliases in aliases(5).
 //!
-//! **Invariant.** If `newaliases` has not got through after a change, the next run calls it again.
+//! **Invariant.** If `newaliases` did not succeed after a change, the next run calls it again.
 
 use crate::host::CACHE_DIR;
 use crate::words::{file_of, line};
@@ -28,7 +28,7 @@ pub(crate) const STATES: &[State] = &[
     },
 ];
 
-/// An alias, or a line that is only a comment.
+/// An entry of the aliases file. For a comment or blank line, only `comment` is set.
 #[derive(Default)]
 struct Entry {
     name: String,
@@ -36,16 +36,18 @@ struct Entry {
     comment: String,
 }
 
+/// Parses the aliases file. An indented line continues the target of the previous alias.
 fn parse(text: &str) -> Vec<Entry> {
     let mut entries: Vec<Entry> = Vec::new();
     for line in text.lines() {
-        let end = if line.trim_start().starts_with('#') {
+        // Split off the comment, which is the whole line or starts at ` #`.
+        let comment_start = if line.trim_start().starts_with('#') {
             0
         } else {
             line.find(" #").unwrap_or(line.len())
         };
 
-        let (alias, comment) = line.split_at(line[..end].trim_end().len());
+        let (alias, comment) = line.split_at(line[..comment_start].trim_end().len());
         match (entries.iter_mut().rfind(|entry| !entry.name.is_empty()), alias.split_once(':')) {
             (Some(continued), _) if alias.starts_with([' ', '\t']) => {
                 continued.target = format!("{} {}", continued.target, alias.trim()).trim().into();
@@ -64,10 +66,14 @@ fn parse(text: &str) -> Vec<Entry> {
     entries
 }
 
+/// Checks that the alias `name` forwards to `target`, or is absent if `target` is `None`.
 fn look(host: &Host, args: &Args, target: Option<String>) -> Looked {
     let name = args.word("name", "._-+@")?;
     let mut entries = parse(&host.read_config(FILE)?);
-    let (foretold, done) = match (entries.iter_mut().find(|entry| entry.name == name), target) {
+
+    // Edit the parsed entries, or return early if they are already correct.
+    let existing = entries.iter_mut().find(|entry| entry.name == name);
+    let (predicted_comment, applied_comment) = match (existing, target) {
         (None, None) => return as_wanted(host, format!("Alias {name} already absent")),
         (Some(entry), Some(target)) if entry.target == target => {
             return as_wanted(host, format!("Alias {name} already present"));
@@ -93,23 +99,28 @@ fn look(host: &Host, args: &Args, target: Option<String>) -> Looked {
         }
     };
 
-    let line = |Entry { name, target, comment }| {
+    let format_entry = |Entry { name, target, comment }| {
         if name.is_empty() { comment } else { format!("{name}: {target}{comment}") }
     };
     let changes = json!({"alias": name});
-    Found::differs(StateResult::new(foretold, changes.clone()), move |host| {
+    Found::differs(StateResult::new(predicted_comment, changes.clone()), move |host| {
+        // Write the marker before the aliases, so that the next run retries a failed rebuild.
         let has_database = host.has_tool("newaliases");
         if has_database {
             host.create_dirs(CACHE_DIR)?;
             host.write(outdated_mark(), "", 0o600)?;
         }
 
-        host.write(FILE, file_of(entries.into_iter().map(line)), 0o644)?;
-        has_database.then(|| rebuild(host)).transpose()?;
-        Ok(StateResult::new(done, changes))
+        host.write(FILE, file_of(entries.into_iter().map(format_entry)), 0o644)?;
+        if has_database {
+            rebuild(host)?;
+        }
+        Ok(StateResult::new(applied_comment, changes))
     })
 }
 
+/// Returns the check result for an alias that is already correct in the file. This is "in sync",
+/// unless the alias database still needs rebuilding after an earlier change.
 fn as_wanted(host: &Host, comment: String) -> Looked {
     if !(host.is_file(outdated_mark()) && host.has_tool("newaliases")) {
         return Found::as_wanted(comment);
@@ -121,8 +132,8 @@ fn as_wanted(host: &Host, comment: String) -> Looked {
         |host| {
             Ok(match rebuild(host) {
                 Ok(()) => StateResult::new("The database of aliases has been rebuilt", changes),
-                // The state that made the change has failed for it. This one may be about another
-                // alias.
+                // Only warn. The state that made the change has already failed because of this
+                // error, and the current state may be about another alias.
                 Err(failure) => StateResult {
                     warnings: vec![failure.to_string()],
                     ..StateResult::unchanged(comment)
@@ -132,12 +143,14 @@ fn as_wanted(host: &Host, comment: String) -> Looked {
     )
 }
 
+/// Rebuilds the mail server's alias database, and removes the marker that it is outdated.
 fn rebuild(host: &HostMut) -> Result<(), FunctionError> {
     host.execute(&host.tool("newaliases"))?;
     host.remove(outdated_mark())
 }
 
-/// A file that is there while the mail server's database may lag behind [`FILE`].
+/// Returns the path of the marker file that exists while the mail server's database may be older
+/// than [`FILE`].
 fn outdated_mark() -> String {
     format!("{CACHE_DIR}/aliases-outdated")
 }

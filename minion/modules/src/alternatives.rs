@@ -1,5 +1,5 @@
-//! `alternatives.*`: which of several programs a generic name leads to. Debian's and Red Hat's
-//! `update-alternatives` take the same commands.
+//! The `alternatives.*` functions and states, which choose the program that a generic name such as
+//! `editor` points to. Debian's and Red Hat's `update-alternatives` accept the same commands.
 
 use crate::file::absolute;
 use crate::{
@@ -55,28 +55,31 @@ pub(crate) const FUNCTIONS: &[Function] = &[
     }),
 ];
 
-/// The alternatives for one name.
+/// The registered alternatives for one generic name.
 struct Group {
     name: String,
-    /// What `--display` says; empty if there are none.
+    /// The output of `update-alternatives --display`. Empty if the name has no alternatives.
     shown: String,
 }
 
 impl Group {
+    /// Reads the alternatives for the argument `name`. Exit code 2 means that there are none.
     fn read(host: &Host, args: &Args) -> Result<Self, FunctionError> {
-        let ran = host.query(&command(host, args, "display")?)?;
+        let output = host.query(&command(host, args, "display")?)?;
         Ok(Self {
             name: name(args)?,
-            shown: if ran.retcode == 2 { String::new() } else { ran.checked()? },
+            shown: if output.retcode == 2 { String::new() } else { output.checked()? },
         })
     }
 
+    /// Returns whether `path` is registered as an alternative.
     fn has(&self, path: &str) -> bool {
         self.shown
             .lines()
             .any(|line| line.strip_prefix(path).is_some_and(|rest| rest.starts_with(" - ")))
     }
 
+    /// Reports the missing name as a prerequisite that an earlier state could still provide.
     fn missing(&self) -> Looked {
         Found::lacking(format!("Alternative for {} doesn't exist", self.name))
     }
@@ -86,11 +89,14 @@ fn name(args: &Args) -> Result<String, ArgumentError> {
     args.word("name", "._-+@")
 }
 
+/// Returns the path that the generic `name` currently points to, if any.
 fn current(host: &Host, name: &str) -> Option<String> {
     host.link(format!("/etc/alternatives/{name}")).map(|path| path.display().to_string())
 }
 
-/// Each action takes those of link, name, path and priority that its function has, in this order.
+/// Builds the command `update-alternatives --ACTION`. Its operands are the arguments `link`,
+/// `name`, `path` and `priority`, in that order, omitting those that the calling function does not
+/// have.
 fn command(host: &Host, args: &Args, action: &str) -> Result<Program, ArgumentError> {
     let program = host.tool("update-alternatives").arg(format!("--{action}"));
     if action == "display" {
@@ -120,7 +126,12 @@ fn install(host: &Host, args: &Args) -> Looked {
         return Found::as_wanted(format!("{subject} is already registered"));
     }
 
-    let changes = json!({"name": group.name, "link": args.get("link"), "path": path, "priority": args.get("priority")});
+    let changes = json!({
+        "name": group.name,
+        "link": args.get("link"),
+        "path": path,
+        "priority": args.get("priority"),
+    });
     Found::to_be(&subject, "registered", changes, move |host| host.execute(&program))
 }
 
@@ -130,7 +141,7 @@ fn remove(host: &Host, args: &Args) -> Looked {
     let path = absolute(host, args, "path")?;
     let subject = format!("Alternative {path} for {}", group.name);
 
-    // One whose file is gone is no longer shown, though the name may still lead to it.
+    // `--display` omits an alternative whose file is gone, although the name may still point to it.
     if !group.has(&path) && current(host, &group.name).as_ref() != Some(&path) {
         return Found::as_wanted(format!("{subject} is not registered"));
     }

@@ -1,7 +1,7 @@
-//! `cp.*`: files of the state tree and of URLs, copied to this host.
+//! The `cp.*` functions, which copy files from the state tree or from URLs to this host.
 //!
-//! As in Salt, a file that the tree lacks gives an empty answer. Its retcode is 1, so that a job
-//! shows it as failed.
+//! As in Salt, a file that is missing from the tree gives an empty result. The return code is 1, so
+//! that the job is shown as failed.
 
 use crate::file::clean::Patterns;
 use crate::host::{CACHE_DIR, Permissions, Source, cannot};
@@ -30,20 +30,22 @@ pub(super) const FUNCTIONS: &[Function] = &[
 fn get_file(host: &HostMut, args: &Args) -> Outcomes {
     let url = path_argument(host, args, "path")?;
     let dest = destination(host, args)?;
-    let Some(origin) = origin(host, args, &url)? else { return nothing("") };
+    let Some(source_file) = origin(host, args, &url)? else { return nothing("") };
     host.check_parents(&dest)?;
 
     let is_dir = dest.ends_with('/') || host.is_dir(&dest);
-    let dest = if is_dir { Path::new(&dest).join(origin.file_name()) } else { dest.into() };
+    let dest = if is_dir { Path::new(&dest).join(source_file.file_name()) } else { dest.into() };
     if let Some(dir) = dest.parent().filter(|dir| !host.is_dir(dir)) {
         if !args.flag("makedirs", false)? {
             return Err(cannot("write", &dest)("its directory does not exist; pass makedirs=True"));
         }
         host.create_dirs(dir)?;
     }
-    Ok(copy(host, &origin, &dest)?.into())
+    Ok(copy(host, &source_file, &dest)?.into())
 }
 
+/// Implements `cp.get_url`. Copies the file to `dest` if that is set, and to the cache if `dest` is
+/// omitted or empty. With an explicit `dest=None`, returns the file's text.
 fn get_url(host: &HostMut, args: &Args) -> Outcomes {
     if args.filled("dest").is_some() {
         return get_file(host, args);
@@ -51,10 +53,10 @@ fn get_url(host: &HostMut, args: &Args) -> Outcomes {
     if args.get("dest").is_some() || !args.is_named("dest") {
         return cache_file(host, args);
     }
-    let Some(origin) = origin(host, args, &args.required_text("path")?)? else {
+    let Some(source_file) = origin(host, args, &args.required_text("path")?)? else {
         return nothing(false);
     };
-    Ok(Value::from(String::from_utf8_lossy(&origin.fetch(host)?.bytes()?)).into())
+    Ok(Value::from(String::from_utf8_lossy(&source_file.fetch(host)?.bytes()?)).into())
 }
 
 fn get_dir(host: &HostMut, args: &Args) -> Outcomes {
@@ -70,14 +72,14 @@ fn get_dir(host: &HostMut, args: &Args) -> Outcomes {
 
 fn cache_file(host: &HostMut, args: &Args) -> Outcomes {
     let url = args.required_text("path")?;
-    let Some(origin) = origin(host, args, &url)? else { return nothing(false) };
+    let Some(source_file) = origin(host, args, &url)? else { return nothing(false) };
     if let Source::Local(path) = Source::parse(&url, "")? {
         return Ok(Value::from(path).into());
     }
 
     let dest = cached(&url, args)?;
     host.create_cache_dir(dest.parent().unwrap_or(&dest))?;
-    Ok(copy(host, &origin, &dest)?.into())
+    Ok(copy(host, &source_file, &dest)?.into())
 }
 
 fn cache_dir(host: &HostMut, args: &Args) -> Outcomes {
@@ -93,15 +95,20 @@ fn is_cached(host: &Host, args: &Args) -> Outcomes {
 
 fn hash_file(host: &Host, args: &Args) -> Outcomes {
     let url = args.required_text("path")?;
-    let Some(origin) = origin(host, args, &url)?.filter(|origin| !origin.is_remote()) else {
+    let Some(source_file) =
+        origin(host, args, &url)?.filter(|source_file| !source_file.is_remote())
+    else {
         return nothing("");
     };
-    let hsum = sha256(origin.fetch(host)?.open()?).map_err(cannot("read", &url))?;
+    let hsum = sha256(source_file.fetch(host)?.open()?).map_err(cannot("read", &url))?;
     Ok(json!({"hsum": hsum, "hash_type": "sha256"}).into())
 }
 
-/// Parts gather in the cache. The last one names the hash, and the file takes its place only if it
-/// has that hash.
+/// Implements `cp.recv_chunked`, which receives a file in base64 chunks.
+///
+/// The chunks are appended to a partial file in the cache. The last call passes `sha256`, and the
+/// file is only installed at `dest` if it has that hash. A call without `chunk` creates a
+/// directory.
 fn receive(host: &HostMut, args: &Args) -> Outcomes {
     let mut dest = PathBuf::from(destination(host, args)?);
     if let Some(name) = args.text("name")?.filter(|_| host.is_dir(&dest)) {
@@ -114,6 +121,8 @@ fn receive(host: &HostMut, args: &Args) -> Outcomes {
 
     let chunk = BASE64_STANDARD
         .decode(chunk)
+        // Append the chunk to the partial file for this destination. The first chunk starts a new
+        // file.
         .map_err(|error| ArgumentError(format!("chunk is no base64: {error}")))?;
     let dir = Path::new(CACHE_DIR).join("received");
     host.create_cache_dir(&dir)?;
@@ -122,14 +131,17 @@ fn receive(host: &HostMut, args: &Args) -> Outcomes {
         host.remove(&partial)?;
     }
 
-    host.at("write", &partial, |place| {
-        place.open(OFlags::WRONLY | OFlags::APPEND | OFlags::CREATE)?.write_all(&chunk)
+    host.at("write", &partial, |location| {
+        location.open(OFlags::WRONLY | OFlags::APPEND | OFlags::CREATE)?.write_all(&chunk)
     })?;
-    let Some(wanted) = args.text("sha256")? else { return Ok(json!({}).into()) };
-    let found = sha256(host.open_existing(&partial)?);
+
+    // On the last chunk, verify the hash. The partial file is removed either way, and stays
+    // readable through `content`.
+    let Some(expected_hash) = args.text("sha256")? else { return Ok(json!({}).into()) };
+    let actual_hash = sha256(host.open_existing(&partial)?);
     let mut content = host.open_existing(&partial)?;
     host.remove(&partial)?;
-    if found.ok() != Some(wanted) {
+    if actual_hash.ok() != Some(expected_hash) {
         return Err(cannot("write", &dest)("parts of it are missing; copy it again"));
     }
 
@@ -139,6 +151,8 @@ fn receive(host: &HostMut, args: &Args) -> Outcomes {
     Ok(json!({ dest.to_string_lossy(): true }).into())
 }
 
+/// Copies the `salt://` directory `url` recursively to `dest`, filtered by `include_pat` and
+/// `exclude_pat`. Returns the paths of the copied files.
 fn copy_dir(host: &HostMut, args: &Args, url: &str, dest: &Path) -> Outcomes {
     let (saltenv, dir) = in_tree(url, args)?;
     let Some(entries) = host.tree().list(saltenv, dir)? else { return nothing(json!([])) };
@@ -168,23 +182,30 @@ fn copy_dir(host: &HostMut, args: &Args, url: &str, dest: &Path) -> Outcomes {
     Ok(Value::from(copied).into())
 }
 
-fn copy(host: &HostMut, origin: &Origin, dest: &Path) -> Result<Value, FunctionError> {
-    host.replace(&host.follow(dest)?, &mut origin.fetch(host)?.open()?, Permissions::default())?;
+/// Fetches a source file, writes it to `dest`, and returns `dest` as a JSON string.
+fn copy(host: &HostMut, source_file: &Origin, dest: &Path) -> Result<Value, FunctionError> {
+    host.replace(
+        &host.follow(dest)?,
+        &mut source_file.fetch(host)?.open()?,
+        Permissions::default(),
+    )?;
     Ok(dest.to_string_lossy().into())
 }
 
-/// `None` if the tree or the host has no such file.
+/// Returns the source for `url`, or `None` if the tree or the host has no such file. A remote URL
+/// is assumed to exist, and its hash is only verified if `source_hash` is given.
 fn origin(host: &Host, args: &Args, url: &str) -> Result<Option<Origin>, FunctionError> {
     let exists = match Source::parse(url, args.saltenv())? {
         Source::Tree { saltenv, path } => host.tree().file(saltenv, path)?.is_some(),
-        Source::Local(path) => host.metadata(path)?.is_some_and(|found| found.is_file()),
+        Source::Local(path) => host.metadata(path)?.is_some_and(|metadata| metadata.is_file()),
         Source::Remote => true,
     };
     let args = args.clone().with("skip_verify", args.filled("source_hash").is_none());
     exists.then(|| Origin::new(url.into(), args)).transpose()
 }
 
-/// Where a source lies in the cache. A URL goes by its hash: it may hold a password, or `..`.
+/// Returns the path at which `url` is cached. A source outside the state tree is named after the
+/// hash of its URL, because the URL may contain a password or `..`.
 fn cached(url: &str, args: &Args) -> Result<PathBuf, FunctionError> {
     Ok(Path::new(CACHE_DIR).join(match Source::parse(url, args.saltenv())? {
         Source::Tree { saltenv, path } => {
@@ -194,16 +215,17 @@ fn cached(url: &str, args: &Args) -> Result<PathBuf, FunctionError> {
             )
         }
         Source::Local(_) | Source::Remote => {
-            let origin = Origin::new(crate::host::without_password(url), args.clone())?;
+            let source_file = Origin::new(crate::host::without_password(url), args.clone())?;
             format!(
                 "extrn_files/{}-{}",
                 &blake3::hash(url.as_bytes()).to_hex()[..32],
-                origin.file_name()
+                source_file.file_name()
             )
         }
     }))
 }
 
+/// Splits a `salt://` URL into (environment, path). Fails for any other kind of source.
 fn in_tree<'a>(url: &'a str, args: &'a Args) -> Result<(&'a str, &'a str), ArgumentError> {
     match Source::parse(url, args.saltenv())? {
         Source::Tree { saltenv, path } => Ok((saltenv, path)),
@@ -222,6 +244,7 @@ fn destination(host: &Host, args: &Args) -> Result<String, FunctionError> {
     }
 }
 
+/// Returns the path argument `name`, rendered as a template if the argument `template` is set.
 fn path_argument(host: &Host, args: &Args, name: &str) -> Result<String, FunctionError> {
     let text = args.required_text(name)?;
     if args.filled("template").is_some() {
@@ -235,6 +258,7 @@ fn sha256(mut content: impl Read) -> io::Result<String> {
     (Algorithm::named("sha256").ok_or(io::ErrorKind::Unsupported)?.digest)(&mut content)
 }
 
+/// Returns the result for a missing file: `value` with return code 1.
 fn nothing(value: impl Into<Value>) -> Outcomes {
     Ok(Returned { value: value.into(), retcode: 1 })
 }

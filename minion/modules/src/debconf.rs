@@ -1,5 +1,5 @@
-//! `debconf.set`: answers to the questions of Debian's packages. A password stands in no result and
-//! on no command line.
+//! The `debconf.set` state, which stores answers to the configuration questions of Debian packages.
+//! Passwords never appear in a result or on a command line.
 
 use crate::words::{line, word};
 use crate::{Args, ArgumentError, Found, Host, Looked, State, parameters, python};
@@ -12,15 +12,17 @@ pub(crate) const STATES: &[State] = &[State::new(
     |host, args| Found::or_lacking(set(host, args)),
 )];
 
-/// What `debconf-get-selections` prints: owner, question, type and value.
+/// The output of `debconf-get-selections`. Each line has a package, a question, a type and a value,
+/// separated by tabs.
 struct Selections(String);
 
+/// Checks that debconf stores the answers in `data` for the package `name`.
 fn set(host: &Host, args: &Args) -> Looked {
     let package = args.word("name", "._-+:")?;
     let data = args.mapping("data")?;
     let answers = data
         .iter()
-        .map(|(question, given)| answer(question, given))
+        .map(|(question, spec)| answer(question, spec))
         .collect::<Result<Vec<_>, _>>()?;
     if !host.has_tool("debconf-get-selections") {
         return Found::lacking("The package debconf-utils is not installed".into());
@@ -28,12 +30,14 @@ fn set(host: &Host, args: &Args) -> Looked {
 
     let current =
         host.cached(|| host.output(&host.tool("debconf-get-selections")).map(Selections))?;
+
+    // Collect the answers that differ from the stored ones, as input for `debconf-set-selections`.
     let mut changes = Map::new();
     let mut input = String::new();
     for [question, kind, value] in answers {
-        // The package's own template decides about the type.
-        let start = format!("{package}\t{question}\t");
-        let mut stored = current.0.lines().filter_map(|row| row.strip_prefix(&start));
+        // Compare only the value. The stored type comes from the package's own template.
+        let row_prefix = format!("{package}\t{question}\t");
+        let mut stored = current.0.lines().filter_map(|row| row.strip_prefix(&row_prefix));
         if !stored.any(|rest| rest.split_once('\t').unwrap_or_default().1.trim() == value.trim()) {
             input += &format!("{package} {question} {kind} {value}\n");
             changes.insert(
@@ -56,8 +60,8 @@ fn set(host: &Host, args: &Args) -> Looked {
     )
 }
 
-/// Question, type and value.
-fn answer(question: &str, given: &Value) -> Result<[String; 3], ArgumentError> {
+/// Validates one entry of the argument `data`, and returns it as `[question, type, value]`.
+fn answer(question: &str, spec: &Value) -> Result<[String; 3], ArgumentError> {
     const TYPES: [&str; 9] = [
         "string",
         "boolean",
@@ -71,7 +75,7 @@ fn answer(question: &str, given: &Value) -> Result<[String; 3], ArgumentError> {
     ];
 
     let Some((kind, value)) =
-        given["type"].as_str().filter(|kind| TYPES.contains(kind)).zip(given.get("value"))
+        spec["type"].as_str().filter(|kind| TYPES.contains(kind)).zip(spec.get("value"))
     else {
         return Err(ArgumentError(format!(
             "{question} needs a value, and one of the types {}",

@@ -1,5 +1,5 @@
-//! `disk.*`: how full the file systems are, by `df`, and what is on block devices. Nothing here
-//! formats or wipes.
+//! The `disk.*` functions, which report file system usage with `df` and describe block devices with
+//! `blkid`. None of them formats or wipes a device.
 
 use crate::{Access, Args, ArgumentError, Function, FunctionError, Host, Outcomes};
 use saltern_wire::{Map, Value};
@@ -21,8 +21,11 @@ pub(crate) const FUNCTIONS: &[Function] = &[
     }),
 ];
 
+/// Salt's names for the four numeric columns of `df`.
 const BLOCKS: [&str; 4] = ["1K-blocks", "used", "available", "capacity"];
 
+/// Returns the `df` flags in the argument `args`, without hyphens. Fails on a flag that is not
+/// allowed.
 fn flags(args: &Args) -> Result<String, ArgumentError> {
     let flags = args.text("args")?.unwrap_or_default().replace('-', "");
     if !flags.chars().all(|flag| "ahHklP".contains(flag)) {
@@ -33,11 +36,13 @@ fn flags(args: &Args) -> Result<String, ArgumentError> {
     Ok(flags)
 }
 
+/// Runs `df` with `flags`, and returns a map from each mount point to its device and figures.
+/// `columns` names the four numeric columns.
 fn df(host: &Host, flags: &str, columns: [&str; 4]) -> Result<Map, FunctionError> {
-    let ran = host.query(&host.tool("df").arg(format!("-Pk{flags}")))?;
+    let result = host.query(&host.tool("df").arg(format!("-Pk{flags}")))?;
 
-    // One mount that cannot be reached makes df fail, although it lists the others.
-    let output = if ran.stdout.is_empty() { ran.checked()? } else { ran.stdout };
+    // One unreachable mount makes `df` fail, although it still lists the others.
+    let output = if result.stdout.is_empty() { result.checked()? } else { result.stdout };
 
     let row = |line: &str| {
         let (front, mount) = line.split_at(line.find(" /")? + 1);
@@ -68,8 +73,10 @@ fn blkid(host: &Host, args: &Args) -> Outcomes {
         .args(args.options(&[("token", "--match-token")])?)
         .arg("--")
         .args(args.text("device")?);
-    let ran = host.query(&blkid.uses(args.text("device")?, Access::ByName))?;
-    if ran.retcode == 2 {
+    let result = host.query(&blkid.uses(args.text("device")?, Access::ByName))?;
+
+    // Exit code 2 means that no device matched.
+    if result.retcode == 2 {
         return Ok(json!({}).into());
     }
 
@@ -80,5 +87,5 @@ fn blkid(host: &Host, args: &Args) -> Outcomes {
             shlex::split(tags)?.iter().filter_map(|tag| tag.split_once('=')).collect::<Value>(),
         ))
     };
-    Ok(ran.checked()?.lines().filter_map(device).collect::<Value>().into())
+    Ok(result.checked()?.lines().filter_map(device).collect::<Value>().into())
 }

@@ -1,4 +1,4 @@
-//! The states `gem.*`: Ruby's packages, by the `gem` of the host, of RVM or of rbenv.
+//! The `gem.*` states, which manage Ruby packages with the `gem` of the host, RVM or rbenv.
 
 use crate::{Args, Found, FunctionError, Host, Looked, Program, State, parameters, python};
 use serde_json::json;
@@ -61,33 +61,36 @@ fn is_installed(host: &Host, args: &Args, gem: Program, name: &str) -> Result<bo
     let list = gem
         .args(["list", "--installed", "--exact", name])
         .args(args.options(&[("version", "--version")])?);
-    let ran = host.query(&list)?;
-    if ran.stdout.ends_with("false") { Ok(false) } else { ran.checked().map(|_| true) }
+    let output = host.query(&list)?;
+    if output.stdout.ends_with("false") { Ok(false) } else { output.checked().map(|_| true) }
 }
 
-/// `gem_bin`, else the `gem` of RVM, of rbenv, of the host.
+/// Returns the `gem` command to run. The first available of these is used: the argument `gem_bin`,
+/// RVM's `gem`, rbenv's `gem`, the host's `gem`.
 fn gem(host: &Host, args: &Args) -> Result<Program, FunctionError> {
     let user = args.filled_line("user")?;
     let ruby = args.filled_line("ruby")?;
     let home = user.as_ref().and_then(|user| host.home(user));
-    let rvms = home
+
+    // RVM and rbenv can each be installed in the user's home or system-wide.
+    let rvm_paths = home
         .iter()
         .map(|home| format!("{home}/.rvm/bin/rvm"))
         .chain(["/usr/local/rvm/bin/rvm".into()]);
-    let rbenv = match (host.tree().option("rbenv.root")?, &home) {
+    let rbenv_root = match (host.tree().option("rbenv.root")?, &home) {
         (Some(root), _) => python::text(&root),
         (None, Some(home)) if user.as_deref() != Some("root") => format!("{home}/.rbenv"),
         (None, _) => "/usr/local/rbenv".into(),
     };
 
-    let at = |path: &str| Program::new(host.path(path).to_string_lossy());
+    let program_at = |path: &str| Program::new(host.path(path).to_string_lossy());
     let program = if let Some(gem_bin) = args.filled_line("gem_bin")? {
         Program::new(gem_bin)
-    } else if let Some(rvm) = rvms.into_iter().find(|rvm| host.is_file(rvm)) {
-        at(&rvm).args([ruby.as_deref().unwrap_or("default"), "do", "gem"])
-    } else if host.is_file(format!("{rbenv}/bin/rbenv")) {
-        let exec = at(&format!("{rbenv}/bin/rbenv")).args(["exec", "gem"]);
-        exec.env("RBENV_ROOT", rbenv).env("RBENV_VERSION", ruby.unwrap_or_default())
+    } else if let Some(rvm) = rvm_paths.into_iter().find(|rvm| host.is_file(rvm)) {
+        program_at(&rvm).args([ruby.as_deref().unwrap_or("default"), "do", "gem"])
+    } else if host.is_file(format!("{rbenv_root}/bin/rbenv")) {
+        let exec = program_at(&format!("{rbenv_root}/bin/rbenv")).args(["exec", "gem"]);
+        exec.env("RBENV_ROOT", rbenv_root).env("RBENV_VERSION", ruby.unwrap_or_default())
     } else {
         host.tool("gem")
     };

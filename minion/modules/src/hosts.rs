@@ -1,5 +1,5 @@
-//! The states `host.*`: names in hosts(5). A changed file has Salt's layout: one line for each
-//! address.
+//! The `host.*` states, which manage names in hosts(5). A changed file is written in Salt's layout,
+//! with one line per address.
 
 use crate::words::{file_of, word};
 use crate::{Args, ArgumentError, Found, Host, Looked, State, StateResult, parameters};
@@ -31,7 +31,7 @@ pub(crate) const STATES: &[State] = &[
     },
 ];
 
-/// An address with its names; without an address, a line that is only a comment.
+/// An entry of `/etc/hosts`: an address with its names. A comment line has an empty address.
 #[derive(Default)]
 struct Entry {
     address: String,
@@ -40,6 +40,7 @@ struct Entry {
 }
 
 impl Entry {
+    /// Formats the entry as a line. Returns `None` for an address without names, which is dropped.
     fn line(self) -> Option<String> {
         if self.address.is_empty() {
             return Some(self.comment);
@@ -51,7 +52,7 @@ impl Entry {
     }
 }
 
-/// The entry of an address, which is added if there is none.
+/// Returns the entry for `address`, and adds an empty entry first if there is none.
 fn entry<'a>(entries: &'a mut Vec<Entry>, address: &str) -> &'a mut Entry {
     let at = entries.iter().position(|entry| entry.address == address).unwrap_or(entries.len());
     if at == entries.len() {
@@ -60,6 +61,7 @@ fn entry<'a>(entries: &'a mut Vec<Entry>, address: &str) -> &'a mut Entry {
     &mut entries[at]
 }
 
+/// Parses `/etc/hosts`. Lines with the same address are merged, and blank lines are dropped.
 fn parse(text: &str) -> Vec<Entry> {
     let mut entries = Vec::new();
     for line in text.lines().map(str::trim).filter(|line| !line.is_empty()) {
@@ -77,21 +79,26 @@ fn parse(text: &str) -> Vec<Entry> {
     entries
 }
 
+/// Checks `host.present` if `present` is true, and `host.absent` otherwise.
 fn look(host: &Host, args: &Args, present: bool) -> Looked {
     let name = args.word("name", "._-")?;
     let addresses = args.texts("ip")?;
     let comment = args.filled_line("comment")?;
     let mut entries = parse(&host.read_config(FILE)?);
-    let cleans = args.flag("clean", false)?;
+    let clean = args.flag("clean", false)?;
+
+    // Make sure that every requested address has an entry.
     for address in &addresses {
         check_address("ip", address)?;
         entry(&mut entries, address);
     }
 
+    // Edit the entries and record the changes. The name is removed from the requested addresses for
+    // `host.absent`, and from all other addresses with `clean`.
     let mut changes = json!({});
     for Entry { address, names, comment: old_comment } in &mut entries {
-        let is_named = addresses.contains(address);
-        if is_named && present {
+        let is_requested = addresses.contains(address);
+        if is_requested && present {
             if !names.contains(&name) {
                 names.push(name.clone());
                 changes["added"][&*address] = json!([name]);
@@ -103,8 +110,11 @@ fn look(host: &Host, args: &Args, present: bool) -> Looked {
                 *old_comment = comment.into();
                 changes["comment_added"][&*address] = json!([comment]);
             }
-        } else if (is_named || cleans) && names.extract_if(.., |known| *known == name).count() > 0 {
-            changes["removed"][&*address] = json!([name]);
+        } else if is_requested || clean {
+            let removed_count = names.extract_if(.., |known| *known == name).count();
+            if removed_count > 0 {
+                changes["removed"][&*address] = json!([name]);
+            }
         }
     }
 
@@ -126,7 +136,8 @@ fn look(host: &Host, args: &Args, present: bool) -> Looked {
     )
 }
 
-/// Unlike the other two, it leaves the lines of other addresses as they are.
+/// Checks `host.only`: the address has exactly the given names. Unlike `host.present` and
+/// `host.absent`, this leaves the lines of other addresses unchanged.
 fn only(host: &Host, args: &Args) -> Looked {
     let address = args.required_text("name")?;
     let text = host.read_config(FILE)?;
@@ -142,13 +153,18 @@ fn only(host: &Host, args: &Args) -> Looked {
         return Found::as_wanted(format!("IP address {address} already set to \"{new}\""));
     }
 
-    let mut own = Entry { address: address.clone(), names, ..Entry::default() }.line();
-    let is_about = |line: &str| line.split_whitespace().next() == Some(&address);
-    let kept = file_of(
-        text.lines().filter_map(|line| if is_about(line) { own.take() } else { Some(line.into()) }),
-    );
+    // The new line replaces the address's first line, and its other lines are dropped. If the
+    // address has no line yet, the new line is appended.
+    let mut new_line = Entry { address: address.clone(), names, ..Entry::default() }.line();
+    let is_for_address = |line: &str| line.split_whitespace().next() == Some(&address);
+    let edited =
+        file_of(text.lines().filter_map(|line| {
+            if is_for_address(line) { new_line.take() } else { Some(line.into()) }
+        }));
     let changes = json!({&address: {"old": old, "new": new}});
-    Found::to_be(&address, "changed", changes, |host| host.write(FILE, kept + &file_of(own), 0o644))
+    Found::to_be(&address, "changed", changes, |host| {
+        host.write(FILE, edited + &file_of(new_line), 0o644)
+    })
 }
 
 fn check_address(what: &str, address: &str) -> Result<IpAddr, ArgumentError> {

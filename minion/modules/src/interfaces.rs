@@ -1,31 +1,32 @@
-//! The host's network interfaces.
+//! Lists the host's network interfaces.
 
 use std::net::IpAddr;
 
-/// One interface.
+/// A network interface of the host.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Interface {
-    /// `eth0`.
+    /// The interface's name, such as `eth0`.
     pub name: String,
-    /// `02:42:ac:11:00:02`.
+    /// The MAC address, such as `02:42:ac:11:00:02`.
     pub hardware_address: String,
-    /// Whether it is switched on.
+    /// Whether the interface is administratively up.
     pub up: bool,
-    /// Addresses with the length of their network prefix, in order.
+    /// The sorted IP addresses, each with the length of its network prefix.
     pub addresses: Vec<(IpAddr, u8)>,
 }
 
-/// All interfaces, by name.
+/// Returns all network interfaces, sorted by name. Logs a warning and returns an empty list if they
+/// cannot be read.
 pub fn interfaces() -> Vec<Interface> {
-    let found = match sysinfo::Networks::new_with_refreshed_list() {
-        Ok(found) => found,
+    let networks = match sysinfo::Networks::new_with_refreshed_list() {
+        Ok(networks) => networks,
         Err(error) => {
             tracing::warn!(%error, "the network interfaces cannot be read");
             return Vec::new();
         }
     };
 
-    let mut all: Vec<Interface> = found
+    let mut all: Vec<Interface> = networks
         .iter()
         .map(|(name, data)| {
             let mut addresses: Vec<(IpAddr, u8)> =
@@ -41,7 +42,8 @@ pub fn interfaces() -> Vec<Interface> {
     all
 }
 
-/// The first bit of the interface's flags is IFF_UP.
+/// Returns whether the interface `name` has the flag `IFF_UP`, which is the lowest bit of its
+/// flags.
 fn is_up(name: &str) -> bool {
     let text = std::fs::read_to_string(format!("/sys/class/net/{name}/flags")).unwrap_or_default();
     u32::from_str_radix(text.trim().trim_start_matches("0x"), 16).is_ok_and(|flags| flags & 1 == 1)

@@ -1,6 +1,6 @@
-//! The states `kmod.*`: modules of the kernel, now and after a boot.
+//! The `kmod.*` states, which load and unload kernel modules, optionally across reboots.
 //!
-//! **Invariant.** A module is listed for the next boot only after the kernel has taken it.
+//! **Invariant.** A module is only listed for the next boot after the kernel has loaded it.
 
 use crate::words::{file_of, word};
 use crate::{Args, Found, FunctionError, Host, Looked, State, parameters};
@@ -21,27 +21,32 @@ pub(crate) const STATES: &[State] = &[
     ),
 ];
 
+/// Checks `kmod.present` if `present` is true, and `kmod.absent` otherwise.
 fn look(host: &Host, args: &Args, present: bool) -> Looked {
     let names = args.texts(if args.get("mods").is_some() { "mods" } else { "name" })?;
-    let file = Path::new(if host.has_systemd() {
+    let config_path = Path::new(if host.has_systemd() {
         "/etc/modules-load.d/salt_managed.conf"
     } else {
         "/etc/modules"
     });
 
     let loaded = host.read_config("/proc/modules")?;
-    let old = host.read_config(file)?;
-    let (mut new, mut changed, mut programs) = (old.clone(), Vec::new(), Vec::new());
+    let old_config = host.read_config(config_path)?;
+
+    // For each module, plan the edit of the boot configuration and the load or unload command.
+    let mut new_config = old_config.clone();
+    let mut changed = Vec::new();
+    let mut programs = Vec::new();
     for name in &names {
         let name = word("a module", name, "_-")?;
         let is_loaded = lists(&loaded, &name) || present && is_built_in(host, &name)?;
 
-        let edits = args.flag("persist", false)? && lists(&new, &name) != present;
-        if edits {
-            new = if present {
-                with(&new, &name)
+        let needs_edit = args.flag("persist", false)? && lists(&new_config, &name) != present;
+        if needs_edit {
+            new_config = if present {
+                with(&new_config, &name)
             } else {
-                without(&new, &name, args.flag("comment", true)?)
+                without(&new_config, &name, args.flag("comment", true)?)
             };
         }
 
@@ -49,7 +54,9 @@ fn look(host: &Host, args: &Args, present: bool) -> Looked {
             programs.push(host.tool(if present { "modprobe" } else { "rmmod" }).arg(&name));
         }
 
-        changed.extend((edits || is_loaded != present).then_some(name));
+        if needs_edit || is_loaded != present {
+            changed.push(name);
+        }
     }
 
     let verb = if present { "loaded" } else { "removed" };
@@ -60,15 +67,16 @@ fn look(host: &Host, args: &Args, present: bool) -> Looked {
     let changes = changed.iter().map(|name| (name, verb)).collect();
     Found::to_be(&format!("Kernel module {}", changed.join(", ")), verb, changes, move |host| {
         programs.iter().try_for_each(|program| host.execute(program))?;
-        if new != old {
-            host.create_dirs(file.with_file_name(""))?;
-            host.write(file, new, 0o644)?;
+        if new_config != old_config {
+            host.create_dirs(config_path.with_file_name(""))?;
+            host.write(config_path, new_config, 0o644)?;
         }
         Ok(())
     })
 }
 
-/// Whether a line begins with this module. To the kernel, `-` and `_` are the same.
+/// Returns whether a line of `text` begins with the module `name`. Like the kernel, this treats `-`
+/// and `_` as equal.
 fn lists(text: &str, name: &str) -> bool {
     let mut modules = text.lines().filter_map(|line| line.split_whitespace().next());
     modules.any(|module| module.replace('-', "_") == name.replace('-', "_"))
@@ -83,6 +91,8 @@ fn is_built_in(host: &Host, name: &str) -> Result<bool, FunctionError> {
         .any(|module| lists(module, name)))
 }
 
+/// Returns the boot configuration `text` with the module `name` listed. A commented-out line is
+/// restored if there is one.
 fn with(text: &str, name: &str) -> String {
     let text = file_of(
         text.lines()
@@ -91,9 +101,11 @@ fn with(text: &str, name: &str) -> String {
     if lists(&text, name) { text } else { format!("{text}{name}\n") }
 }
 
-fn without(text: &str, name: &str, comments: bool) -> String {
-    let kept = |line: &str| {
-        if lists(line, name) { comments.then(|| format!("#{line}")) } else { Some(line.into()) }
+/// Returns the boot configuration `text` with the lines for module `name` deleted or, with
+/// `comment_out`, commented out.
+fn without(text: &str, name: &str, comment_out: bool) -> String {
+    let edit_line = |line: &str| {
+        if lists(line, name) { comment_out.then(|| format!("#{line}")) } else { Some(line.into()) }
     };
-    file_of(text.lines().filter_map(kept))
+    file_of(text.lines().filter_map(edit_line))
 }

@@ -1,19 +1,19 @@
-//! Salt's execution and state functions, with Salt's names and shapes of results. Each module is
-//! one file or directory.
+//! Salt's execution functions and state functions, with Salt's names and result formats. Each Salt
+//! module is one file or directory.
 //!
-//! An execution function has a row in the [`catalog`], with its summary, parameters and flags, and
-//! an implementation in its module's `FUNCTIONS`. The agent and the state engine implement the rows
-//! that name them as the [`Runner`], such as `mine.get` and `state.apply`.
+//! An execution function has an entry in the [`catalog`], with its summary, parameters and flags,
+//! and an implementation in its module's `FUNCTIONS`. Some entries, such as `mine.get` and
+//! `state.apply`, name the agent or the state engine as their [`Runner`] and are implemented there.
 //!
-//! A [`State`] is a look at the host and an act on it, through [`Host`] and [`HostMut`]. They stand
-//! in [`STATES`].
+//! A [`StateFunction`] checks the host through a [`Host`], and applies changes through a
+//! [`HostMut`]. All state functions are listed in [`STATES`].
 //!
-//! **Invariant.** An unknown function or a wrong argument gives a failed return with a message. It
-//! is never an error of the minion.
+//! **Invariant.** An unknown function or an invalid argument produces a failed return with a
+//! message. It is never an error of the minion itself.
 //!
-//! The states for PostgreSQL, MySQL and Docker reach their server through a program of the host
-//! (`psql`, `mysql`, `curl`), so the minion links no driver. They put no password on a command line
-//! or in a result, and they never mistake a server that does not answer for an empty one.
+//! The states for PostgreSQL, MySQL and Docker reach their server through a program on the host
+//! (`psql`, `mysql`, `curl`), so the minion links no driver. They never put a password on a command
+//! line or in a result, and they never mistake an unreachable server for an empty one.
 
 mod account;
 mod alias;
@@ -66,13 +66,13 @@ use saltern_wire::job::{Outcome, OutcomeKind};
 use std::rc::Rc;
 use std::sync::Arc;
 
-/// Salt's retcode of a function that is not available.
+/// Salt's return code for a function that is not available.
 const RETCODE_UNAVAILABLE: i32 = 254;
 
 /// Declares a state that manages something inside a server.
 ///
-/// An earlier state of the same run may install that server. So if the server does not answer, a
-/// dry run reports a missing prerequisite, and a real run fails.
+/// An earlier state of the same run may install that server. If the server does not respond, a dry
+/// run therefore reports a missing prerequisite, and a real run fails.
 macro_rules! server_state {
     ($name:literal, $doc:literal, $parameters:expr, $check:expr $(,)?) => {
         saltern_host::State::new($name, $doc, $parameters, |host, args| {
@@ -109,7 +109,7 @@ const FUNCTIONS: &[&[Function]] = &[
     timezone::FUNCTIONS,
 ];
 
-/// All state functions by module.
+/// All state functions, grouped by module.
 pub const STATES: &[&[State]] = &[
     account::group::STATES,
     account::user::STATES,
@@ -146,12 +146,12 @@ pub const STATES: &[&[State]] = &[
     webutil::STATES,
 ];
 
-/// All state functions.
+/// Returns all state functions.
 pub fn all_states() -> impl Iterator<Item = &'static State> {
     STATES.iter().copied().flatten()
 }
 
-/// The state function with this name.
+/// Returns the state function called `name`, such as `file.managed`, or `None` if there is none.
 pub fn find_state(name: &str) -> Option<&'static State> {
     all_states().find(|state| state.name == name)
 }
@@ -159,22 +159,22 @@ pub fn find_state(name: &str) -> Option<&'static State> {
 /// Returns the code of `function`, or `None` if no module implements it.
 fn body_of(function: &str) -> Option<Body> {
     let mut implemented = FUNCTIONS.iter().copied().flatten();
-    implemented.find(|found| found.name == function).map(|found| found.body)
+    implemented.find(|candidate| candidate.name == function).map(|candidate| candidate.body)
 }
 
 /// Returns whether a module implements `function` with a [`Host`] or a [`HostMut`]. Such a function
-/// may ask its host for files of the state tree.
+/// may request files from the state tree.
 pub fn takes_host(function: &str) -> bool {
     matches!(body_of(function), Some(Body::Reads(_) | Body::Writes(_)))
 }
 
-/// Runs one call to its end, without a state tree.
+/// Runs one execution function to completion, without access to a state tree.
 ///
-/// The outcome is a failure if the function is unknown, if the arguments do not fit it, or if only
-/// the agent or the state engine can run it.
+/// The outcome is a failure if the function is unknown, if the arguments are invalid, or if only
+/// the agent or the state engine can run the function.
 pub async fn run(context: Context, call: Invocation) -> Outcome {
     let clock = Arc::clone(&context.clock);
-    let began = clock.monotonic();
+    let started_at = clock.monotonic();
 
     let Some(entry) = catalog::find(&call.function) else { return unavailable(&call.function) };
     let result = match Args::bind(entry.parameters, &call.arguments, &call.keywords) {
@@ -182,8 +182,8 @@ pub async fn run(context: Context, call: Invocation) -> Outcome {
         Err(error) => Err(error.into()),
     };
 
-    let took = clock.monotonic().saturating_sub(began);
-    outcome(&call.function, result, cast::millis(took))
+    let elapsed = clock.monotonic().saturating_sub(started_at);
+    outcome(&call.function, result, cast::millis(elapsed))
 }
 
 /// Runs a function with bound arguments, and moves it to another thread if it may block.
@@ -192,11 +192,12 @@ async fn run_bound(entry: &'static Entry, context: Context, args: Args) -> Outco
     match body_of(name) {
         Some(Body::Now(body)) => body(&context, &args),
         Some(Body::Blocking(_) | Body::Reads(_) | Body::Writes(_)) => {
-            // The stopper stays in the channel, so it is dropped with this future.
-            let (keep, _kept) = tokio::sync::oneshot::channel();
+            // The blocking thread sends its stop guard into this channel, where it stays unread.
+            // Dropping this future drops the guard, which stops the function.
+            let (guard_sender, _guard_receiver) = tokio::sync::oneshot::channel();
             let work = tokio::task::spawn_blocking(move || {
                 let host = HostMut::new(context, "/", Rc::new(NoTree));
-                drop(keep.send(host.stopper()));
+                drop(guard_sender.send(host.stopper()));
                 call_bound(entry, &host, args)
             });
             work.await
@@ -210,11 +211,11 @@ async fn run_bound(entry: &'static Entry, context: Context, args: Args) -> Outco
     }
 }
 
-/// Runs one call of a template or a state. The calling thread may block.
+/// Runs an execution function for a template or a state, and blocks the calling thread.
 ///
 /// A function that no module implements is passed to the host's [`Tree`].
 ///
-/// Fails if neither has the function, if the arguments do not fit it, or if the function fails.
+/// Fails if neither has the function, if the arguments are invalid, or if the function fails.
 pub fn call(host: &HostMut, call: &Invocation) -> Outcomes {
     let entry = catalog::find(&call.function);
     if entry.is_none_or(|entry| entry.runner != Runner::Module)
@@ -243,7 +244,7 @@ fn call_bound(entry: &'static Entry, host: &HostMut, args: Args) -> Outcomes {
     }
 }
 
-/// The outcome of a function that does not exist.
+/// Returns the job outcome for a function that does not exist, with Salt's message and return code.
 pub fn unavailable(function: &str) -> Outcome {
     Outcome {
         kind: OutcomeKind::Finished,
@@ -258,8 +259,8 @@ pub fn unavailable(function: &str) -> Outcome {
 pub fn outcome(function: &str, result: Outcomes, duration_ms: u64) -> Outcome {
     let (value, retcode) = match result {
         Ok(returned) => (returned.value, returned.retcode),
-        Err(failure) => (
-            failure
+        Err(error) => (
+            error
                 .explain(function, catalog::parameters_of(function).unwrap_or(catalog::ANYTHING))
                 .into(),
             1,
@@ -289,7 +290,7 @@ mod tests {
     #[test]
     fn the_flags_of_a_row_fit_its_implementation() {
         for function in FUNCTIONS.iter().copied().flatten() {
-            // Whether the row must be constant, pure and read-only.
+            // Whether the catalog entry must be constant, pure and read-only.
             let expected = match function.body {
                 Body::Now(_) => [true, true, true],
                 Body::Blocking(_) => [false, true, true],

@@ -1,4 +1,4 @@
-//! The states `locale.*`: the locales that the host has compiled, and the one that it uses.
+//! The `locale.*` states, which compile locales and set the system locale.
 
 use crate::host::cannot;
 use crate::words::file_of;
@@ -7,7 +7,9 @@ use crate::{
 };
 use serde_json::json;
 
+/// The file that lists the locales for `locale-gen` to compile.
 const SELECTION: &str = "/etc/locale.gen";
+/// The file that lists all locales that can be compiled.
 const SUPPORTED: &str = "/usr/share/i18n/SUPPORTED";
 
 pub(crate) const STATES: &[State] = &[
@@ -50,17 +52,22 @@ fn is_compiled(host: &Host, name: &str) -> Result<bool, FunctionError> {
         .any(|known| normal(known) == normal(name)))
 }
 
-/// `de_DE.UTF-8 UTF-8` and `de_DE.utf8` are one locale.
+/// Normalizes a locale name for comparison, so that `de_DE.UTF-8 UTF-8` equals `de_DE.utf8`.
 fn normal(locale: &str) -> String {
     locale.split(' ').next().unwrap_or_default().to_lowercase().replace('-', "")
 }
 
+/// Compiles the locale `name`, with `locale-gen` if the host has `/etc/locale.gen` and with
+/// `localedef` otherwise.
 fn generate(host: &HostMut, name: &str) -> Result<(), FunctionError> {
     if !host.is_file(SELECTION) {
+        // Split a name of the form `language[.codeset][@modifier][ charmap]`.
         let (locale, charmap) = name.split_once(' ').unzip();
         let locale = locale.unwrap_or(name);
-        let (plain, modifier) = locale.split_at(locale.find('@').unwrap_or(locale.len()));
-        let (language, codeset) = plain.split_once('.').unwrap_or((plain, "UTF-8"));
+        let (without_modifier, modifier) =
+            locale.split_at(locale.find('@').unwrap_or(locale.len()));
+        let (language, codeset) =
+            without_modifier.split_once('.').unwrap_or((without_modifier, "UTF-8"));
         let source = &format!("{language}{modifier}");
         let localedef =
             host.tool("localedef").args(["-i", source, "-f", charmap.unwrap_or(codeset), locale]);
@@ -68,28 +75,31 @@ fn generate(host: &HostMut, name: &str) -> Result<(), FunctionError> {
     }
 
     let supported = host.read_config(SUPPORTED)?;
-    let selection = host.read_config(SELECTION)?;
+    let config = host.read_config(SELECTION)?;
     let Some(entry) = supported.lines().find(|entry| normal(entry) == normal(name)) else {
         return Err(FunctionError::Failed(format!(
             "There is no locale {name}: choose one from {SUPPORTED}"
         )));
     };
 
-    let mut lines: Vec<&str> = selection.lines().collect();
+    // Enable the locale in `/etc/locale.gen`: replace its commented-out line, or append it.
+    let mut lines: Vec<&str> = config.lines().collect();
     if !lines.contains(&entry) {
         let commented = lines.iter().rposition(|line| line.trim_matches(['#', ' ']) == entry);
-        // With the backup and the empty line that Salt leaves, so that hosts of both have equal
-        // files.
-        host.write(format!("{SELECTION}.bak"), &selection, 0o644)?;
-        lines.splice(commented.map_or(lines.len()..lines.len(), |at| at..at + 1), [entry, ""]);
+        // Leave the same backup and empty line as Salt, so that both produce identical files.
+        host.write(format!("{SELECTION}.bak"), &config, 0o644)?;
+        let replaced = commented.map_or(lines.len()..lines.len(), |at| at..at + 1);
+        lines.splice(replaced, [entry, ""]);
         host.write(SELECTION, file_of(lines), 0o644)?;
     }
 
-    // It ends with 0 also where it could not write a locale.
-    let said = host.run(&Program { merges_output: true, ..host.tool("locale-gen") })?.checked()?;
-    if is_compiled(host, name)? { Ok(()) } else { Err(cannot("generate", name)(said)) }
+    // `locale-gen` exits with 0 even if it could not write a locale, so check the result.
+    let output =
+        host.run(&Program { merges_output: true, ..host.tool("locale-gen") })?.checked()?;
+    if is_compiled(host, name)? { Ok(()) } else { Err(cannot("generate", name)(output)) }
 }
 
+/// Checks `locale.system`: the host's `LANG` is the locale `name`.
 fn system(host: &Host, args: &Args) -> Looked {
     let name = args.word("name", "_.@-")?;
     let path = if host.grain("os_family") == Some("Debian") {
@@ -99,6 +109,8 @@ fn system(host: &Host, args: &Args) -> Looked {
     };
     let text = host.read_config(path)?;
     let setting = format!("LANG={name}");
+
+    // Separate `LANG` from the other locale variables, which must be passed to `localectl` again.
     let settings =
         text.lines().filter(|line| line.starts_with('L')).map(|line| line.replace(['"', '\''], ""));
     let (current, others): (Vec<String>, Vec<String>) =
@@ -111,7 +123,8 @@ fn system(host: &Host, args: &Args) -> Looked {
     Found::differs(
         StateResult::new(format!("System locale {name} needs to be set"), changes.clone()),
         move |host| {
-            // localectl also tells the running systemd. Debian 13 forbids it.
+            // Prefer `localectl`, which also updates the running systemd. Debian 13 forbids it, so
+            // fall back to editing the file.
             let localectl = host.tool("localectl set-locale").arg(&setting).args(others);
             if !host.has_systemd() || host.run(&localectl)?.retcode != 0 {
                 host.write(

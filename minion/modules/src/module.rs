@@ -1,4 +1,5 @@
-//! `module.run` and `module.wait`: execution functions as states, in both of Salt's forms.
+//! The `module.run` and `module.wait` states, which call execution functions. Both of Salt's
+//! syntaxes are supported:
 //!
 //! ```yaml
 //! new: {module.run: [{service.restart: [{name: nginx}]}]}
@@ -17,8 +18,8 @@ const RUN: State = State {
     name: "module.run",
     doc: "Runs execution functions.",
     parameters: parameters!("name, **kwargs"),
-    look,
-    watch: Some(look),
+    look: check_run,
+    watch: Some(check_run),
 };
 
 const WAIT: State = State {
@@ -30,15 +31,16 @@ const WAIT: State = State {
 
 pub(super) const STATES: &[State] = &[RUN, WAIT, State { name: "module.watch", ..WAIT }];
 
-/// The calls that a `module.run` or `module.wait` with these arguments makes.
+/// Returns the execution function calls that a `module.run` or `module.wait` state with these
+/// arguments would make. Returns an empty list if the arguments are invalid.
 pub fn module_run_calls(arguments: &Map) -> Vec<Invocation> {
     let Ok(args) = RUN.bind(arguments) else { return Vec::new() };
     let calls: Vec<Invocation> = new_form(&args).into_iter().map(|(_, call)| call).collect();
     if calls.is_empty() { old_form(&args).into_iter().collect() } else { calls }
 }
 
-/// Each call with its key, which may have a suffix behind a colon so that one function can stand
-/// twice.
+/// Parses the new syntax, in which each argument with a dot in its key is a call. Returns each call
+/// with its key. A key may have a `:suffix`, so that the same function can appear twice.
 fn new_form(args: &Args) -> Vec<(String, Invocation)> {
     let call = |key: &String| {
         let mut call = Invocation {
@@ -57,9 +59,13 @@ fn new_form(args: &Args) -> Vec<(String, Invocation)> {
     args.keywords().keys().filter(|key| key.contains('.')).map(call).collect()
 }
 
-/// As in Salt, an argument that the function does not name is passed over.
+/// Parses the old syntax, in which `name` is the function and the other arguments are its
+/// parameters. A parameter may have the prefix `m_`, which avoids clashes with the state's own
+/// arguments. As in Salt, arguments that the function does not declare are ignored.
 fn old_form(args: &Args) -> Result<Invocation, ArgumentError> {
     let mut call = Invocation { function: args.required_text("name")?, ..Invocation::default() };
+
+    // The parameters of a function outside the catalog are unknown, so pass on all arguments.
     let Some(parameters) = catalog::parameters_of(&call.function) else {
         return Ok(Invocation { keywords: args.keywords().clone(), ..call });
     };
@@ -73,12 +79,15 @@ fn old_form(args: &Args) -> Result<Invocation, ArgumentError> {
 
         match parameter.form {
             Form::Required | Form::Optional(_) => {
-                drop(call.keywords.insert(parameter.name.into(), value.clone()))
+                call.keywords.insert(parameter.name.into(), value.clone());
             }
             Form::Rest => {
-                let before = parameters.iter().filter(|parameter| parameter.is_single());
-                call.arguments = before
-                    .map(|it| call.keywords.shift_remove(it.name).unwrap_or_default())
+                // `*args` can only follow positional arguments, so pass the named ones by position.
+                let named = parameters.iter().filter(|parameter| parameter.is_single());
+                call.arguments = named
+                    .map(|named_parameter| {
+                        call.keywords.shift_remove(named_parameter.name).unwrap_or_default()
+                    })
                     .collect();
                 call.arguments.extend_from_slice(args.list(key));
             }
@@ -90,10 +99,13 @@ fn old_form(args: &Args) -> Result<Invocation, ArgumentError> {
     Ok(call)
 }
 
-fn look(_: &Host, args: &Args) -> Looked {
+/// Checks `module.run`. Only calling the functions shows what changes, so the result is always
+/// "may change".
+fn check_run(_: &Host, args: &Args) -> Looked {
     args.refuse("returner", "the result is in the job's return")?;
     let calls = new_form(args);
     if calls.is_empty() {
+        // Without calls in the new syntax, the state uses the old syntax.
         let call = old_form(args)?;
         let name = call.function.clone();
         return Found::unknown(
@@ -119,6 +131,8 @@ fn look(_: &Host, args: &Args) -> Looked {
     )
 }
 
+/// Runs all calls of the new syntax, even after one has failed. The state succeeds only if every
+/// call succeeds.
 fn run_all(host: &HostMut, calls: Vec<(String, Invocation)>) -> StateResult {
     let mut failures = Vec::new();
     let mut successes = Vec::new();
@@ -126,10 +140,10 @@ fn run_all(host: &HostMut, calls: Vec<(String, Invocation)>) -> StateResult {
     for (key, call) in calls {
         match run(host, &call) {
             Ok(value) if succeeded(&value) => {
-                let said = if value.is_object() { value.get("comment") } else { Some(&value) };
+                let comment = if value.is_object() { value.get("comment") } else { Some(&value) };
                 successes.push(format!(
                     "{key}: {}",
-                    said.map_or_else(|| "Success".into(), python::text)
+                    comment.map_or_else(|| "Success".into(), python::text)
                 ));
                 changes.insert(key, value);
             }
@@ -143,6 +157,7 @@ fn run_all(host: &HostMut, calls: Vec<(String, Invocation)>) -> StateResult {
     StateResult { result, ..StateResult::new([failures, successes].concat().join(", "), changes) }
 }
 
+/// Runs one execution function from the catalog or the state tree, and returns its value.
 fn run(host: &HostMut, call: &Invocation) -> Result<Value, FunctionError> {
     let name = &call.function;
     let result = if catalog::find(name).is_some() {
@@ -160,8 +175,8 @@ fn run(host: &HostMut, call: &Invocation) -> Result<Value, FunctionError> {
         .value)
 }
 
-/// A function has failed if it returns `False`, or a mapping that holds a false `result` or a
-/// `retcode` other than 0.
+/// Returns whether a function's return value indicates success. A failure is `False`, or a mapping
+/// that contains, at any depth, a false `result` or a non-zero `retcode`.
 fn succeeded(value: &Value) -> bool {
     let is_good = |(key, value): (&String, &Value)| match key.as_str() {
         "result" => succeeded(value),

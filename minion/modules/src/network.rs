@@ -1,4 +1,4 @@
-//! `network.*`: the host's interfaces and addresses.
+//! The `network.*` functions, which report the host's interfaces and addresses.
 
 use super::{Args, ArgumentError, Context, Function, Outcomes};
 use crate::interfaces::{Interface, interfaces as read_interfaces};
@@ -15,6 +15,7 @@ fn netmask(prefix: u8) -> Ipv4Addr {
     Ipv4Addr::from(u32::MAX.checked_shl(32 - u32::from(prefix.min(32))).unwrap_or(0))
 }
 
+/// Returns an interface in the format of Salt's `network.interfaces`.
 fn describe(interface: &Interface) -> Value {
     let mut entry = Map::new();
     entry.insert("up".into(), json!(interface.up));
@@ -27,7 +28,12 @@ fn describe(interface: &Interface) -> Value {
             IpAddr::V4(v4) => {
                 let mask = netmask(*prefix);
                 let broadcast = Ipv4Addr::from(u32::from(*v4) | !u32::from(mask));
-                inet.push(json!({"address": v4, "netmask": mask, "broadcast": broadcast, "label": interface.name}));
+                inet.push(json!({
+                    "address": v4,
+                    "netmask": mask,
+                    "broadcast": broadcast,
+                    "label": interface.name,
+                }));
             }
             IpAddr::V6(v6) => inet6.push(json!({"address": v6, "prefixlen": prefix.to_string()})),
         }
@@ -50,34 +56,34 @@ fn interfaces(_: &Context, _: &Args) -> Outcomes {
     Ok(Value::Object(all).into())
 }
 
-/// Reads `10.0.0.0/8`.
+/// Parses an IPv4 network such as `10.0.0.0/8` into (network address, netmask).
 fn network(text: &str) -> Result<(u32, u32), ArgumentError> {
-    let refuse = || ArgumentError(format!("cidr {text:?} is not a network; write 10.0.0.0/8"));
-    let (address, prefix) = text.split_once('/').ok_or_else(refuse)?;
-    let address: Ipv4Addr = address.parse().map_err(|_| refuse())?;
-    let prefix: u8 = prefix.parse().ok().filter(|prefix| *prefix <= 32).ok_or_else(refuse)?;
+    let invalid = || ArgumentError(format!("cidr {text:?} is not a network; write 10.0.0.0/8"));
+    let (address, prefix) = text.split_once('/').ok_or_else(invalid)?;
+    let address: Ipv4Addr = address.parse().map_err(|_| invalid())?;
+    let prefix: u8 = prefix.parse().ok().filter(|prefix| *prefix <= 32).ok_or_else(invalid)?;
     let mask = u32::from(netmask(prefix));
     Ok((u32::from(address) & mask, mask))
 }
 
 fn ip_addrs(_: &Context, args: &Args) -> Outcomes {
-    let wanted = args.text("interface")?;
-    let loopback = args.flag("include_loopback", false)?;
-    let inside = args.text("cidr")?.map(|text| network(&text)).transpose()?;
-    let mut found: Vec<Ipv4Addr> = read_interfaces()
+    let interface_name = args.text("interface")?;
+    let include_loopback = args.flag("include_loopback", false)?;
+    let cidr = args.text("cidr")?.map(|text| network(&text)).transpose()?;
+    let mut addresses: Vec<Ipv4Addr> = read_interfaces()
         .into_iter()
-        .filter(|interface| wanted.as_ref().is_none_or(|name| *name == interface.name))
+        .filter(|interface| interface_name.as_ref().is_none_or(|name| *name == interface.name))
         .flat_map(|interface| interface.addresses)
         .filter_map(|(address, _)| match address {
             IpAddr::V4(v4) => Some(v4),
             IpAddr::V6(_) => None,
         })
-        .filter(|v4| loopback || !v4.is_loopback())
-        .filter(|v4| inside.is_none_or(|(network, mask)| u32::from(*v4) & mask == network))
+        .filter(|v4| include_loopback || !v4.is_loopback())
+        .filter(|v4| cidr.is_none_or(|(network, mask)| u32::from(*v4) & mask == network))
         .collect();
-    found.sort();
-    found.dedup();
-    Ok(json!(found).into())
+    addresses.sort();
+    addresses.dedup();
+    Ok(json!(addresses).into())
 }
 
 #[cfg(test)]

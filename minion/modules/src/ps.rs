@@ -1,7 +1,9 @@
-//! `ps.*`: processes, processors and memory, in the shapes of Salt, which are those of psutil.
+//! The `ps.*` functions, which report processes, CPUs and memory. The results have Salt's formats,
+//! which come from psutil.
 //!
-//! **Invariants.** The environment of a process is never read. A signal goes to single processes,
-//! never to a group or to all, and `ps.pkill` spares the process that runs it, and those above.
+//! **Invariants.** The environment of a process is never read. Signals only go to individual
+//! processes, never to a group or to all processes. `ps.pkill` spares the process that runs it, and
+//! that process's ancestors.
 
 use crate::host::cannot;
 use crate::paths::LastLink;
@@ -58,13 +60,14 @@ fn memory() -> Result<System, FunctionError> {
     Ok(system)
 }
 
-fn pids(fits: impl Fn(&Process) -> bool) -> Result<Vec<u32>, FunctionError> {
+/// Returns the sorted PIDs of the processes that satisfy `predicate`.
+fn pids(predicate: impl Fn(&Process) -> bool) -> Result<Vec<u32>, FunctionError> {
     let system = processes()?;
     let mut pids: Vec<u32> = system
         .processes()
         .values()
-        .filter(|found| fits(found))
-        .map(|found| found.pid().as_u32())
+        .filter(|process| predicate(process))
+        .map(|process| process.pid().as_u32())
         .collect();
     pids.sort_unstable();
     Ok(pids)
@@ -74,14 +77,15 @@ fn command(process: &Process) -> Vec<String> {
     process.cmd().iter().map(|word| word.to_string_lossy().into()).collect()
 }
 
-/// The kernel keeps 15 bytes of a name; the command may have the rest.
+/// Returns the name of a process. The kernel truncates names to 15 bytes, so a longer name is
+/// completed from the command line.
 fn name(process: &Process) -> String {
-    let kept = process.name().to_string_lossy();
+    let kernel_name = process.name().to_string_lossy();
     let command = command(process);
     let program = command.first().and_then(|path| path.rsplit('/').next());
     program
-        .filter(|program| kept.len() >= 15 && program.starts_with(&*kept))
-        .unwrap_or(&kept)
+        .filter(|program| kernel_name.len() >= 15 && program.starts_with(&*kernel_name))
+        .unwrap_or(&kernel_name)
         .into()
 }
 
@@ -93,6 +97,8 @@ fn status(process: &Process) -> String {
     process.status().to_string().to_lowercase().replace("runnable", "running")
 }
 
+/// Returns the PIDs that match the arguments `pattern`, `user`, `full` and `pattern_is_regex`,
+/// excluding this process.
 fn matching(host: &Host, args: &Args) -> Result<Vec<u32>, FunctionError> {
     let pattern = args.required_text("pattern")?;
     let owner = args.text("user")?;
@@ -123,14 +129,19 @@ fn pgrep(host: &Host, args: &Args) -> Outcomes {
 fn pkill(host: &HostMut, args: &Args) -> Outcomes {
     let signal = signal(args)?;
     let mut killed = Vec::new();
+
+    // Spare this process and its ancestors. The length limit guards against a cycle of parents.
     let system = processes()?;
-    let callers = std::iter::successors(sysinfo::get_current_pid().ok(), |pid| {
+    let ancestors = std::iter::successors(sysinfo::get_current_pid().ok(), |pid| {
         system.process(*pid)?.parent()
     });
-    let callers: Vec<u32> =
-        callers.map(sysinfo::Pid::as_u32).take(system.processes().len()).collect();
-    for pid in matching(host, args)?.into_iter().filter(|pid| !callers.contains(pid)) {
-        killed.extend(kill(pid, signal)?.then_some(pid));
+    let ancestors: Vec<u32> =
+        ancestors.map(sysinfo::Pid::as_u32).take(system.processes().len()).collect();
+
+    for pid in matching(host, args)?.into_iter().filter(|pid| !ancestors.contains(pid)) {
+        if kill(pid, signal)? {
+            killed.push(pid);
+        }
     }
     Ok(if killed.is_empty() { Value::Null } else { json!({"killed": killed}) }.into())
 }
@@ -145,7 +156,7 @@ fn signal(args: &Args) -> Result<Signal, ArgumentError> {
         .ok_or_else(|| ArgumentError(format!("signal has to be from 1 to 31, not {number}")))
 }
 
-/// Whether the process was there.
+/// Sends `signal` to process `pid`. Returns whether that process existed.
 fn kill(pid: u32, signal: Signal) -> Result<bool, FunctionError> {
     match i32::try_from(pid).ok().and_then(Pid::from_raw).map(|pid| kill_process(pid, signal)) {
         Some(Ok(())) => Ok(true),
@@ -158,16 +169,21 @@ fn proc_info(host: &Host, args: &Args) -> Outcomes {
     let pid = pid(args)?;
     let attributes = args.items("attrs")?;
     let system = processes()?;
-    let gone = || {
+    let not_found = || {
         FunctionError::Failed(format!(
             "There is no process {pid}: ps.get_pid_list names those that run"
         ))
     };
-    let process = system.process(sysinfo::Pid::from_u32(pid)).ok_or_else(gone)?;
+    let process = system.process(sysinfo::Pid::from_u32(pid)).ok_or_else(not_found)?;
     let info = json!({
-        "pid": pid, "ppid": process.parent().map_or(0, sysinfo::Pid::as_u32), "name": name(process),
-        "cmdline": command(process), "username": user(host, process), "status": status(process),
-        "create_time": process.start_time(), "memory_info": [process.memory(), process.virtual_memory()],
+        "pid": pid,
+        "ppid": process.parent().map_or(0, sysinfo::Pid::as_u32),
+        "name": name(process),
+        "cmdline": command(process),
+        "username": user(host, process),
+        "status": status(process),
+        "create_time": process.start_time(),
+        "memory_info": [process.memory(), process.virtual_memory()],
     });
 
     if let Some(name) = attributes.iter().find(|name| info.get(name).is_none()) {
@@ -185,6 +201,7 @@ fn proc_info(host: &Host, args: &Args) -> Outcomes {
     .into())
 }
 
+/// Implements `ps.top`: returns the processes that used the most CPU time during `interval`.
 fn top(host: &Host, args: &Args) -> Outcomes {
     let count = args.integer("num_processes")?.unwrap_or(5);
     let before = processes()?;
@@ -224,17 +241,22 @@ fn cpu_percent(host: &Host, args: &Args) -> Outcomes {
     .into())
 }
 
+/// Rounds `number` to one decimal place.
 fn tenths(number: f64) -> f64 {
     (number * 10.0).round() / 10.0
 }
 
+/// Returns usage figures in psutil's format. `percent` is the share of `used` in `used + free`.
 fn usage(total: u64, used: u64, free: u64) -> Value {
-    json!({"total": total, "used": used, "free": free, "percent": tenths(100.0 * used as f64 / (used + free).max(1) as f64)})
+    let percent = tenths(100.0 * used as f64 / (used + free).max(1) as f64);
+    json!({"total": total, "used": used, "free": free, "percent": percent})
 }
 
 fn virtual_memory(_: &Host, _: &Args) -> Outcomes {
     let memory = memory()?;
     let mut usage = usage(memory.total_memory(), memory.used_memory(), memory.available_memory());
+
+    // The percentage is based on the available memory, but `free` must report the unused memory.
     usage["available"] = std::mem::replace(&mut usage["free"], memory.free_memory().into());
     Ok(usage.into())
 }
@@ -245,9 +267,9 @@ fn disk_usage(host: &Host, args: &Args) -> Outcomes {
         .resolver()
         .handle(path.as_ref(), LastLink::Follow)
         .map_err(cannot("measure", &path))?;
-    let found = rustix::fs::fstatvfs(handle).map_err(cannot("measure", &path))?;
-    let blocks = [found.f_blocks, found.f_blocks.saturating_sub(found.f_bfree), found.f_bavail];
-    let [total, used, free] = blocks.map(|blocks| blocks * found.f_frsize);
+    let stat = rustix::fs::fstatvfs(handle).map_err(cannot("measure", &path))?;
+    let blocks = [stat.f_blocks, stat.f_blocks.saturating_sub(stat.f_bfree), stat.f_bavail];
+    let [total, used, free] = blocks.map(|blocks| blocks * stat.f_frsize);
     Ok(usage(total, used, free).into())
 }
 
@@ -272,9 +294,12 @@ fn network_io_counters(_: &Host, args: &Args) -> Outcomes {
         .collect();
     let sum = |counter: fn(&Data) -> u64| chosen.iter().map(|(_, data)| counter(data)).sum::<u64>();
     let counters = json!({
-        "bytes_sent": sum(Data::total_transmitted), "bytes_recv": sum(Data::total_received),
-        "packets_sent": sum(Data::total_packets_transmitted), "packets_recv": sum(Data::total_packets_received),
-        "errin": sum(Data::total_errors_on_received), "errout": sum(Data::total_errors_on_transmitted),
+        "bytes_sent": sum(Data::total_transmitted),
+        "bytes_recv": sum(Data::total_received),
+        "packets_sent": sum(Data::total_packets_transmitted),
+        "packets_recv": sum(Data::total_packets_received),
+        "errin": sum(Data::total_errors_on_received),
+        "errout": sum(Data::total_errors_on_transmitted),
     });
     Ok(if chosen.is_empty() { json!(false) } else { counters }.into())
 }

@@ -1,6 +1,6 @@
-//! The states `ssh_auth.*`: the keys in a user's `authorized_keys`.
+//! The `ssh_auth.*` states, which manage the keys in a user's `authorized_keys`.
 //!
-//! **Invariant.** Other lines keep their bytes.
+//! **Invariant.** Lines that a state does not manage are preserved byte for byte.
 
 use crate::host::{Permissions, cannot};
 use crate::words::{line, word};
@@ -10,10 +10,11 @@ use saltern_wire::Map;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
-/// Bytes of a file of keys. Its user decides about its size.
+/// The maximum size of an `authorized_keys` file, in bytes. A limit is needed because an
+/// unprivileged user controls the file's size.
 const FILE_BYTES_MAX: u64 = 16 << 20;
 
-/// How the names of OpenSSH's types of keys begin.
+/// The prefixes of the names of OpenSSH's key types.
 const TYPES: [&str; 4] = ["ssh-", "ecdsa-", "sk-", "rsa-sha2-"];
 
 pub(crate) const STATES: &[State] = &[
@@ -49,7 +50,10 @@ pub(crate) const STATES: &[State] = &[
     ),
 ];
 
-/// Null, which a loop over a missing pillar leaves, is not the wish to remove every key.
+/// Checks `ssh_auth.manage`: the file has the keys in `ssh_keys` and no others.
+///
+/// A null `ssh_keys` is rejected instead of removing every key, because a template loop over
+/// missing pillar data produces null.
 fn manage(host: &Host, args: &Args) -> Looked {
     if args.get("ssh_keys").is_none() {
         return Err(
@@ -58,20 +62,24 @@ fn manage(host: &Host, args: &Args) -> Looked {
     }
 
     let listed = args.texts("ssh_keys")?.join(" ");
-    let goes = |stored: &Key| listed.split_whitespace().all(|word| word != stored.key);
-    look(host, args, &named_keys(host, args, "ssh_keys")?, goes)
+    let should_remove = |stored: &Key| listed.split_whitespace().all(|word| word != stored.key);
+    look(host, args, &named_keys(host, args, "ssh_keys")?, should_remove)
 }
 
-/// A line of `authorized_keys`.
+/// A parsed line of `authorized_keys`.
 #[derive(PartialEq)]
 struct Key {
     options: String,
+    /// The key type, such as `ssh-ed25519`.
     enc: String,
+    /// The public key in Base64.
     key: String,
     comment: String,
 }
 
 impl Key {
+    /// Parses a line of `authorized_keys`. Returns `None` for a comment or any other line without a
+    /// key.
     fn parse(line: &str) -> Option<Self> {
         let is_type = |text: &str| TYPES.iter().any(|start| text.starts_with(start));
         let line = Some(line.trim()).filter(|line| !line.starts_with('#'))?;
@@ -82,7 +90,8 @@ impl Key {
         (is_type(&enc) && !key.is_empty()).then_some(Self { options, enc, key, comment })
     }
 
-    /// A whole line, or a key alone. The arguments give what it leaves out.
+    /// Parses a key from a state's arguments. `text` is a complete `authorized_keys` line or just
+    /// the Base64 key. The arguments `enc`, `options` and `comment` supply the missing parts.
     fn given(text: &str, args: &Args) -> Result<Self, ArgumentError> {
         let text = line("a key", text.trim())?;
         let enc = match args.filled_text("enc")?.as_deref() {
@@ -97,6 +106,9 @@ impl Key {
         let mut key = Self::parse(&text)
             .or_else(|| Self::parse(&format!("{enc} {text}")))
             .ok_or_else(unknown)?;
+
+        // For keys from a `source` file, `options` overrides their own options and `comment` is not
+        // used.
         let has_source = args.filled("source").is_some();
         if args.filled("options").is_some() && (key.options.is_empty() || has_source) {
             key.options = line("options", &args.texts("options")?.join(","))?;
@@ -108,6 +120,8 @@ impl Key {
         Ok(key)
     }
 
+    /// Formats the key as a line of `authorized_keys`. Fails if the key is not Base64, or if the
+    /// line would not parse back to the same key.
     fn line(&self) -> Result<Vec<u8>, ArgumentError> {
         let Self { options, enc, key, comment } = self;
         let line = format!("{options} {enc} {key} {comment}\n");
@@ -120,21 +134,23 @@ impl Key {
     }
 }
 
-/// Splits at the first white space outside of double quotes, as sshd does.
+/// Splits `text` into its first field and the rest. Like sshd, splits at the first space or tab
+/// outside double quotes.
 fn first_field(text: &str) -> (&str, &str) {
     let mut is_quoted = false;
     let mut previous = ' ';
-    for (at, letter) in text.char_indices() {
-        is_quoted ^= letter == '"' && previous != '\\';
-        if !is_quoted && matches!(letter, ' ' | '\t') {
+    for (at, character) in text.char_indices() {
+        is_quoted ^= character == '"' && previous != '\\';
+        if !is_quoted && matches!(character, ' ' | '\t') {
             return (&text[..at], text[at..].trim_start());
         }
-        previous = letter;
+        previous = character;
     }
     (text, "")
 }
 
-/// The keys of `source`, or else of `argument`.
+/// Returns the keys that a state specifies: those in the file `source` if that is set, and
+/// otherwise those in the state argument called `argument`.
 fn named_keys(host: &Host, args: &Args, argument: &str) -> Result<Vec<Key>, FunctionError> {
     let mut lines = args.texts(argument)?;
     if let Some(source) = args.filled_line("source")? {
@@ -158,36 +174,49 @@ fn named_keys(host: &Host, args: &Args, argument: &str) -> Result<Vec<Key>, Func
     lines.iter().map(|line| Ok(Key::given(line, args)?)).collect()
 }
 
-/// The file is to have the `wanted` keys, and of the others none that `goes`.
-fn look(host: &Host, args: &Args, wanted: &[Key], goes: impl Fn(&Key) -> bool) -> Looked {
+/// Checks that the user's `authorized_keys` contains all `desired` keys, and no other key for which
+/// `should_remove` returns true.
+fn look(host: &Host, args: &Args, desired: &[Key], should_remove: impl Fn(&Key) -> bool) -> Looked {
     let user = args.required_text("user")?;
     let Some(file) = KeyFile::of(host, args, &user)? else {
         let comment = format!("User {user} does not exist");
-        return if wanted.is_empty() { Found::as_wanted(comment) } else { Found::lacking(comment) };
+        return if desired.is_empty() {
+            Found::as_wanted(comment)
+        } else {
+            Found::lacking(comment)
+        };
     };
 
-    let (mut new, mut changes, mut seen) = (Vec::new(), Map::new(), Vec::new());
+    // Copy the file line by line, updating or dropping the keys that need it.
+    let mut new_content = Vec::new();
+    let mut changes = Map::new();
+    let mut seen = Vec::new();
     for line in file.read(host)?.split_inclusive(|byte| *byte == b'\n') {
         let Some(stored) = Key::parse(&String::from_utf8_lossy(line)) else {
-            new.extend(line);
+            new_content.extend(line);
             continue;
         };
 
-        match wanted.iter().find(|key| key.key == stored.key) {
+        match desired.iter().find(|key| key.key == stored.key) {
             Some(key) if *key != stored => {
-                new.extend(key.line()?);
+                new_content.extend(key.line()?);
                 changes.insert(key.key.clone(), "Updated".into());
             }
-            None if goes(&stored) => drop(changes.insert(stored.key.clone(), "Removed".into())),
-            _ => new.extend(line),
+            None if should_remove(&stored) => {
+                changes.insert(stored.key.clone(), "Removed".into());
+            }
+            _ => new_content.extend(line),
         }
         seen.push(stored.key);
     }
 
-    new.extend(new.last().is_some_and(|last| *last != b'\n').then_some(b'\n'));
-    for key in wanted.iter().filter(|key| !seen.contains(&key.key)) {
+    // Append each key that the file lacks, once, starting on a new line.
+    if new_content.last().is_some_and(|last| *last != b'\n') {
+        new_content.push(b'\n');
+    }
+    for key in desired.iter().filter(|key| !seen.contains(&key.key)) {
         if changes.insert(key.key.clone(), "New".into()).is_none() {
-            new.extend(key.line()?);
+            new_content.extend(key.line()?);
         }
     }
 
@@ -196,9 +225,10 @@ fn look(host: &Host, args: &Args, wanted: &[Key], goes: impl Fn(&Key) -> bool) -
         return Found::as_wanted(format!("{subject} is in correct state"));
     }
 
-    Found::to_be(&subject, "updated", changes.into(), move |host| file.write(host, &new))
+    Found::to_be(&subject, "updated", changes.into(), move |host| file.write(host, &new_content))
 }
 
+/// The location and owner of a user's `authorized_keys` file.
 struct KeyFile {
     home: PathBuf,
     path: PathBuf,
@@ -206,7 +236,8 @@ struct KeyFile {
 }
 
 impl KeyFile {
-    /// `config`, with `%u`, `%h` and `%%` as in sshd_config(5). `None` if there is no such user.
+    /// Locates the file of `user` from the argument `config`, expanding `%u`, `%h` and `%%` as in
+    /// sshd_config(5). Returns `None` if there is no such user.
     fn of(host: &Host, args: &Args, user: &str) -> Result<Option<Self>, FunctionError> {
         let Some(home) = host.home(user) else { return Ok(None) };
         let config = args.filled_line("config")?.unwrap_or(".ssh/authorized_keys".into());
@@ -217,10 +248,10 @@ impl KeyFile {
         Ok(Some(Self { home: host.resolve(home), path, owner }))
     }
 
+    /// Returns the file's content, which is empty if the file does not exist.
     fn read(&self, host: &Host) -> Result<Vec<u8>, FunctionError> {
-        let (Some(file), mut bytes) = (host.open(&self.path)?, Vec::new()) else {
-            return Ok(Vec::new());
-        };
+        let Some(file) = host.open(&self.path)? else { return Ok(Vec::new()) };
+        let mut bytes = Vec::new();
 
         file.take(FILE_BYTES_MAX + 1)
             .read_to_end(&mut bytes)
@@ -235,6 +266,9 @@ impl KeyFile {
         Ok(bytes)
     }
 
+    /// Replaces the file's content. An existing file retains its permissions. A new file and its
+    /// directory are private to the user. Fails if the file belongs in a home directory that does
+    /// not exist.
     fn write(&self, host: &HostMut, mut content: &[u8]) -> Result<(), FunctionError> {
         if self.path.starts_with(&self.home) && !host.is_dir(&self.home) {
             return Err(FunctionError::Failed(format!(

@@ -1,7 +1,9 @@
-//! The states `ssh_known_hosts.*`: keys of hosts in a user's or the host's `known_hosts`.
+//! The `ssh_known_hosts.*` states, which manage host keys in a user's or the system's
+//! `known_hosts`.
 //!
-//! **Invariants.** Of scanned keys, a fingerprint admits only the one that has it. A user's file is
-//! read and written as that user, who therefore gains nothing by putting a link in its place.
+//! **Invariants.** If a fingerprint is given, only the scanned key with that fingerprint is stored.
+//! A user's file is read and written as that user, so the user gains nothing by replacing it with a
+//! link.
 
 use crate::host::{Permissions, cannot};
 use crate::words::file_of;
@@ -37,11 +39,12 @@ pub(crate) const STATES: &[State] = &[
     },
 ];
 
-/// Replaces the file `$1` by the standard input, keeping its mode.
+/// A shell script that replaces the file `$1` with its standard input, and preserves the file's
+/// mode.
 const REPLACE: &str = r#"set -e; umask 077; mkdir -p "${1%/*}"; set -- "$(readlink -f "$1")"
     [ ! -e "$1" ] || cp -p "$1" "$1.new~"; cat > "$1.new~"; mv -f "$1.new~" "$1""#;
 
-/// A public key: its type, and itself in Base64.
+/// A host's public key: its type (`enc`) and the key in Base64.
 #[derive(PartialEq)]
 struct Key {
     enc: String,
@@ -49,7 +52,8 @@ struct Key {
 }
 
 impl Key {
-    /// The key in a line, if the line is about `hostname`.
+    /// Parses the key from a `known_hosts` line. Returns `None` unless the line is for `hostname`,
+    /// in plain or hashed form.
     fn of(line: &str, hostname: &str) -> Option<Self> {
         let [names, enc, key, ..] = line.split_whitespace().collect::<Vec<_>>()[..] else {
             return None;
@@ -58,14 +62,15 @@ impl Key {
         let salt = names
             .strip_prefix("|1|")
             .and_then(|rest| BASE64_STANDARD.decode(rest.split('|').next()?).ok());
-        let wanted = salt.map_or_else(|| hostname.into(), |salt| hashed(hostname, &salt));
+        let expected_name = salt.map_or_else(|| hostname.into(), |salt| hashed(hostname, &salt));
         names
             .split(',')
-            .any(|name| name == wanted)
+            .any(|name| name == expected_name)
             .then(|| Self { enc: enc.into(), key: key.into() })
     }
 
-    /// In Salt's hexadecimal notation or in that of OpenSSH. The length tells the hash.
+    /// Returns whether this key has `fingerprint`, which is either Salt's hexadecimal SHA-256 or
+    /// MD5, or OpenSSH's Base64 SHA-256.
     fn has(&self, fingerprint: &str) -> bool {
         let Ok(bytes) = BASE64_STANDARD.decode(&self.key) else { return false };
         let sha256 = Sha256::digest(&bytes);
@@ -75,7 +80,7 @@ impl Key {
     }
 }
 
-/// A name as `HashKnownHosts` writes it.
+/// Hashes `hostname` in the format that OpenSSH's `HashKnownHosts` writes.
 fn hashed(hostname: &str, salt: &[u8]) -> String {
     let mac = Hmac::<sha1::Sha1>::new_from_slice(salt)
         .expect("HMAC takes any length")
@@ -87,16 +92,20 @@ fn hashed(hostname: &str, salt: &[u8]) -> String {
     )
 }
 
-/// A `known_hosts` file, and the host that a state is about.
+/// The content of a `known_hosts` file, together with the SSH host whose keys a state manages.
 struct KnownHosts {
+    /// The user who owns the file, or `None` for the system-wide file.
     user: Option<String>,
+    /// The file's path as the state gives it, for messages.
     config: String,
     path: PathBuf,
     text: String,
+    /// The SSH host as `known_hosts` names it, which is `[name]:port` for a non-standard port.
     hostname: String,
 }
 
 impl KnownHosts {
+    /// Locates and reads the file that the state's arguments describe. A missing file is empty.
     fn read(host: &Host, args: &Args) -> Result<Self, FunctionError> {
         let name = args.word("name", "._-:[]")?.to_lowercase();
         let user = args.filled_line("user")?;
@@ -108,6 +117,7 @@ impl KnownHosts {
         let path = Path::new(home.as_deref().unwrap_or_default()).join(&config);
         host.check_parents(&path)?;
 
+        // Read a user's file as that user, so that a link cannot expose other files.
         let text = match &user {
             None if path.is_relative() => {
                 return Err(ArgumentError(format!(
@@ -127,34 +137,51 @@ impl KnownHosts {
         Ok(Self { user, config, path, text, hostname })
     }
 
+    /// Returns the stored keys of the SSH host.
     fn keys(&self) -> Vec<Key> {
         self.text.lines().filter_map(|line| Key::of(line, &self.hostname)).collect()
     }
 
+    /// Formats `keys` for a state's `changes`. An empty list becomes null.
     fn describe(&self, keys: &[Key]) -> Value {
         let describe =
             |Key { enc, key }: &Key| json!({"hostname": self.hostname, "enc": enc, "key": key});
         if keys.is_empty() { Value::Null } else { keys.iter().map(describe).collect() }
     }
 
-    /// Puts `new` in the place of the host's keys of the same types; without new ones, removes all.
-    fn replace(&self, host: &HostMut, new: &[Key], hashes: bool) -> Result<Value, FunctionError> {
-        self.write(host, &self.path, self.text_with(host, new, hashes)?)?;
+    /// Writes the file with the `new` keys replacing the SSH host's keys of the same types. If
+    /// `new` is empty, removes all its keys. Returns the state's `changes`.
+    fn replace(
+        &self,
+        host: &HostMut,
+        new: &[Key],
+        hash_names: bool,
+    ) -> Result<Value, FunctionError> {
+        self.write(host, &self.path, self.text_with(host, new, hash_names)?)?;
         Ok(json!({"old": self.describe(&self.keys()), "new": self.describe(new)}))
     }
 
-    fn text_with(&self, host: &Host, new: &[Key], hashes: bool) -> Result<String, FunctionError> {
-        let goes = |old: Key| new.is_empty() || new.iter().any(|new| new.enc == old.enc);
+    /// Returns the file's text with the `new` keys replacing the SSH host's keys of the same types.
+    /// If `new` is empty, all its keys are removed. With `hash_names`, new lines have a hashed host
+    /// name.
+    fn text_with(
+        &self,
+        host: &Host,
+        new: &[Key],
+        hash_names: bool,
+    ) -> Result<String, FunctionError> {
+        let is_replaced = |old: Key| new.is_empty() || new.iter().any(|new| new.enc == old.enc);
         if self.text.contains(char::REPLACEMENT_CHARACTER) {
             return Err(cannot("edit", &self.path)("it is no UTF-8; convert it with iconv"));
         }
 
+        // Remove the SSH host from the lines whose key is being replaced.
         let mut text = file_of(self.text.lines().filter_map(|line| {
-            if !Key::of(line, &self.hostname).is_some_and(goes) {
+            if !Key::of(line, &self.hostname).is_some_and(is_replaced) {
                 return Some(line.to_owned());
             }
 
-            // Other hosts of the line keep their key.
+            // Other hosts on the same line retain the key.
             let (names, key) = line.trim().split_once(char::is_whitespace)?;
             let others = Vec::from_iter(
                 names.split(',').filter(|name| *name != self.hostname && !name.starts_with('|')),
@@ -163,12 +190,12 @@ impl KnownHosts {
         }));
 
         for Key { enc, key } in new {
-            // A salt has to be unique, not secret.
+            // The salt only has to be unique, not secret.
             let salt = blake3::hash(
                 format!("{} {} {key}", host.context.id, host.context.clock.wall_unix_micros())
                     .as_bytes(),
             );
-            let name = if hashes {
+            let name = if hash_names {
                 hashed(&self.hostname, &salt.as_bytes()[..20])
             } else {
                 self.hostname.clone()
@@ -179,9 +206,11 @@ impl KnownHosts {
         Ok(text)
     }
 
+    /// Writes `text` to `path`, as the file's user if there is one.
     fn write(&self, host: &HostMut, path: &Path, text: String) -> Result<(), FunctionError> {
         if self.user.as_ref().is_some_and(|user| host.uid(user) == Some(0)) {
-            // A shell that runs as root would follow any user's link.
+            // Do not use the shell script for root, because a root shell would follow any user's
+            // link.
             host.create_dirs_with(path.parent().unwrap_or(path), Permissions::mode(0o700))?;
             return host.write(path, text, 0o600);
         }
@@ -195,53 +224,66 @@ impl KnownHosts {
             return host.execute(&replace.runas(self.user.clone()).stdin(text));
         }
 
-        path.parent().map(|dir| host.create_dirs(dir)).transpose()?;
+        if let Some(dir) = path.parent() {
+            host.create_dirs(dir)?;
+        }
         host.write(path, text, if path == self.path { 0o644 } else { 0o600 })
     }
 }
 
+/// Checks `ssh_known_hosts.present`.
 fn present(host: &Host, args: &Args) -> Looked {
     let file = KnownHosts::read(host, args)?;
-    let hashes = args.flag("hash_known_hosts", true)?;
+    let hash_names = args.flag("hash_known_hosts", true)?;
 
     let stored = file.keys();
     let KnownHosts { hostname, config, .. } = &file;
-    let wanted = match (args.filled_line("key")?, args.filled_line("fingerprint")?) {
+
+    // Determine the desired keys: the given key, none if a stored key already has the fingerprint,
+    // or else the scanned keys.
+    let desired = match (args.filled_line("key")?, args.filled_line("fingerprint")?) {
         (Some(_), _) => {
             Ok(vec![Key { enc: args.word("enc", "-@.")?, key: args.word("key", "+/=")? }])
         }
         (None, Some(fingerprint)) if stored.iter().any(|key| key.has(&fingerprint)) => {
             Ok(Vec::new())
         }
-        // An earlier state may still bring ssh-keyscan: a failure is the act's.
+        // An earlier state may still install `ssh-keyscan`, so a scan error only fails the apply
+        // phase.
         (None, fingerprint) => scan(host, hostname, fingerprint.as_deref(), args),
     };
 
-    if wanted.as_ref().is_ok_and(|wanted| wanted.iter().all(|key| stored.contains(key))) {
+    if desired.as_ref().is_ok_and(|desired| desired.iter().all(|key| stored.contains(key))) {
         return Found::as_wanted(format!("{hostname} already exists in {config}"));
     }
 
-    let changes = json!({"old": file.describe(&stored), "new": file.describe(wanted.as_deref().unwrap_or_default())});
+    let changes = json!({
+        "old": file.describe(&stored),
+        "new": file.describe(desired.as_deref().unwrap_or_default()),
+    });
 
-    // Salt hashes a given key with `ssh-keygen -H`, which keeps the file as it was before that.
-    let keeps_plain = hashes && args.filled("key").is_some();
-    let done = format!("{hostname}'s key saved to {config}");
+    // Salt hashes a given key with `ssh-keygen -H`, which leaves the unhashed file behind as
+    // `.old`. Write the same backup.
+    let needs_backup = hash_names && args.filled("key").is_some();
+    let applied_comment = format!("{hostname}'s key saved to {config}");
     Found::differs(
         StateResult::new(format!("Key for {hostname} is set to be added to {config}"), changes),
         move |host| {
-            let wanted = wanted?;
-            if keeps_plain {
+            let desired = desired?;
+            if needs_backup {
                 file.write(
                     host,
                     &file.path.with_added_extension("old"),
-                    file.text_with(host, &wanted, false)?,
+                    file.text_with(host, &desired, false)?,
                 )?;
             }
-            Ok(StateResult::new(done, file.replace(host, &wanted, hashes)?))
+            Ok(StateResult::new(applied_comment, file.replace(host, &desired, hash_names)?))
         },
     )
 }
 
+/// Fetches the keys of `hostname` with `ssh-keyscan`, restricted to `fingerprint` if one is given.
+/// Fails if no key remains.
 fn scan(
     host: &Host,
     hostname: &str,
@@ -253,8 +295,8 @@ fn scan(
         keyscan = keyscan.args(args.filled_line(name)?.map(|value| format!("{option}{value}")));
     }
 
-    let shown = host.output(&keyscan.arg(args.required_text("name")?))?;
-    let keys = shown.lines().filter_map(|line| Key::of(line, hostname));
+    let output = host.output(&keyscan.arg(args.required_text("name")?))?;
+    let keys = output.lines().filter_map(|line| Key::of(line, hostname));
     let keys: Vec<Key> =
         keys.filter(|key| fingerprint.is_none_or(|fingerprint| key.has(fingerprint))).collect();
     if keys.is_empty() {

@@ -1,4 +1,5 @@
-//! `status.*`: how the host is doing, read from `/proc` when asked; nothing is kept at rest.
+//! The `status.*` functions, which report the host's load, memory, disks and processes. They read
+//! `/proc` on each call and store nothing.
 
 use super::{Args, Context, Function, FunctionError, Outcomes};
 use crate::paths::{LastLink, Resolver};
@@ -22,11 +23,13 @@ fn read(path: &str) -> Result<String, FunctionError> {
     std::fs::read_to_string(path).map_err(|error| FunctionError::Failed(format!("{path}: {error}")))
 }
 
+/// Implements `status.diskusage`: returns the total and available bytes for the given paths, or for
+/// all mounts if none are given.
 fn diskusage(_: &Context, args: &Args) -> Outcomes {
-    let named = args.rest_texts()?;
+    let requested = args.rest_texts()?;
     let mounts = read("/proc/self/mounts")?;
-    let mut paths: Vec<String> = named.clone();
-    if named.is_empty() {
+    let mut paths: Vec<String> = requested.clone();
+    if requested.is_empty() {
         // The kernel escapes spaces and the like in octal.
         let unescape =
             |text: &str| text.replace("\\040", " ").replace("\\011", "\t").replace("\\134", "\\");
@@ -37,16 +40,16 @@ fn diskusage(_: &Context, args: &Args) -> Outcomes {
     for path in paths {
         let handle = Resolver::machine().handle(path.as_ref(), LastLink::Follow);
         match handle.and_then(|handle| Ok(rustix::fs::fstatvfs(handle)?)) {
-            // Pseudo file systems have no blocks.
-            Ok(found) if found.f_blocks == 0 && named.is_empty() => {}
-            Ok(found) => {
-                let available = found.f_bavail * found.f_frsize;
-                let total = found.f_blocks * found.f_frsize;
+            // Skip pseudo file systems, which have no blocks.
+            Ok(stat) if stat.f_blocks == 0 && requested.is_empty() => {}
+            Ok(stat) => {
+                let available = stat.f_bavail * stat.f_frsize;
+                let total = stat.f_blocks * stat.f_frsize;
                 usage.insert(path, json!({"available": available, "total": total}));
             }
-            // A mount that this user may not look at is left out of the overview, and named when it
-            // was asked for.
-            Err(_) if named.is_empty() => {}
+            // Leave an inaccessible mount out of the overview. It is only an error if it was
+            // requested.
+            Err(_) if requested.is_empty() => {}
             Err(error) => return Err(FunctionError::Failed(format!("{path}: {error}"))),
         }
     }
@@ -79,7 +82,7 @@ fn meminfo(_: &Context, _: &Args) -> Outcomes {
     Ok(Value::Object(all).into())
 }
 
-/// User names by number, from `/etc/passwd`.
+/// Returns a map from UID to user name, read from `/etc/passwd`.
 fn users() -> BTreeMap<String, String> {
     let text = std::fs::read_to_string("/etc/passwd").unwrap_or_default();
     let entry = |line: &str| {
@@ -90,6 +93,7 @@ fn users() -> BTreeMap<String, String> {
     text.lines().filter_map(entry).collect()
 }
 
+/// Implements `status.procs`: returns the command line and user of each process, by PID.
 fn procs(_: &Context, _: &Args) -> Outcomes {
     let users = users();
     let entries = std::fs::read_dir("/proc")
@@ -100,14 +104,16 @@ fn procs(_: &Context, _: &Args) -> Outcomes {
 
     let mut all = Map::new();
     for pid in pids {
-        // A process that ended meanwhile has no status.
+        // Skip a process that has exited in the meantime.
         let Ok(status) = std::fs::read_to_string(format!("/proc/{pid}/status")) else { continue };
         let field = |name: &str| {
             let line = status.lines().find_map(|line| line.strip_prefix(name))?;
             line.split_whitespace().next().map(str::to_owned)
         };
-        let words = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
-        let mut command = String::from_utf8_lossy(&words).replace('\0', " ").trim().to_owned();
+
+        // Kernel threads have no command line. Show their name in brackets, as `ps` does.
+        let cmdline = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
+        let mut command = String::from_utf8_lossy(&cmdline).replace('\0', " ").trim().to_owned();
         if command.is_empty() {
             command = format!("[{}]", field("Name:").unwrap_or_default());
         }

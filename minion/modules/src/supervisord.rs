@@ -1,8 +1,8 @@
-//! The states `supervisord.*`: a program of supervisord, or with a colon behind the name a group of
-//! them.
+//! The `supervisord.*` states, which manage a program of supervisord. A name that ends in a colon
+//! refers to a group of programs.
 //!
-//! **Caveat.** With `update`, the look has supervisord read its configuration, which starts and
-//! stops nothing.
+//! **Caveat.** With `update`, the check phase makes supervisord reread its configuration. This does
+//! not start or stop anything.
 
 use crate::{
     Access, Args, Found, FunctionError, Host, HostMut, Looked, Program, State, parameters,
@@ -28,6 +28,7 @@ pub(crate) const STATES: &[State] = &[
     .on_watch(|host, args| Found::or_lacking(running(host, &args.clone().or("restart", true)))),
 ];
 
+/// A program or group of supervisord, and the `supervisorctl` command that controls it.
 struct Service {
     name: String,
     supervisorctl: Program,
@@ -50,11 +51,13 @@ impl Service {
         })
     }
 
-    /// The state of each of its processes; none if supervisord does not know it.
+    /// Returns the status, such as `RUNNING`, of each of the service's processes. The list is empty
+    /// if supervisord has no such service.
     fn states(&self, host: &Host) -> Result<Vec<String>, FunctionError> {
         const SOME_ARE_STOPPED: i32 = 3;
-        let ran = host.query(&self.supervisorctl.clone().arg("status"))?;
-        let status = if ran.retcode == SOME_ARE_STOPPED { ran.stdout } else { ran.checked()? };
+        let output = host.query(&self.supervisorctl.clone().arg("status"))?;
+        let status =
+            if output.retcode == SOME_ARE_STOPPED { output.stdout } else { output.checked()? };
         let is_own = |name: &str| {
             name == self.name || self.name.ends_with(':') && name.starts_with(&self.name)
         };
@@ -67,20 +70,24 @@ impl Service {
         self.name.split(':').next().unwrap_or_default()
     }
 
+    /// Runs `supervisorctl ACTION NAME`.
     fn tell(&self, host: &HostMut, action: &str, name: &str) -> Result<(), FunctionError> {
         host.execute(&self.supervisorctl.clone().args([action, name]))
     }
 }
 
+/// Checks `supervisord.running`, which adds, updates, starts or restarts the service as needed.
 fn running(host: &Host, args: &Args) -> Looked {
     let service = Service::read(host, args)?;
     let states = service.states(host)?;
     let subject = format!("Service {}", service.name);
 
-    let reread = args
-        .flag("update", false)?
-        .then(|| host.output(&service.supervisorctl.clone().arg("reread")));
-    let reread = reread.transpose()?.unwrap_or_default();
+    // `reread` lists the groups whose configuration has changed.
+    let reread = if args.flag("update", false)? {
+        host.output(&service.supervisorctl.clone().arg("reread"))?
+    } else {
+        String::new()
+    };
     let is_outdated = reread.lines().any(|line| line.split(':').next() == Some(service.group()));
     let verb = if states.is_empty() {
         "added"

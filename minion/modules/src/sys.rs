@@ -1,4 +1,4 @@
-//! `sys.*`: what this minion can do, read from the catalog and the table of states.
+//! The `sys.*` functions, which list and document the execution and state functions of this minion.
 
 use super::{Args, Context, Function, Outcomes, all_states};
 use saltern_wire::catalog::{self, Entry};
@@ -12,35 +12,36 @@ pub(super) const FUNCTIONS: &[Function] = &[
     Function::now("sys.state_doc", state_doc),
 ];
 
-/// Whether `name` is wanted: everything if nothing is named, a function by its name, a module's
-/// functions by its.
-fn is_wanted(name: &str, wanted: &[String]) -> bool {
-    let of = |want: &String| {
-        name == want || name.strip_prefix(want.as_str()).is_some_and(|rest| rest.starts_with('.'))
+/// Returns whether the function `name` is selected by `filters`, which are function names or module
+/// names. An empty list selects every function.
+fn is_wanted(name: &str, filters: &[String]) -> bool {
+    let selects = |filter: &String| {
+        name == filter
+            || name.strip_prefix(filter.as_str()).is_some_and(|rest| rest.starts_with('.'))
     };
-    wanted.is_empty() || wanted.iter().any(of)
+    filters.is_empty() || filters.iter().any(selects)
 }
 
 fn doc(_: &Context, args: &Args) -> Outcomes {
-    let wanted = args.rest_texts()?;
+    let filters = args.rest_texts()?;
     let page = |entry: &Entry| format!("{}\n\n    {}\n", entry.summary, entry.usage());
     let pages: Map = catalog::all()
-        .filter(|entry| is_wanted(entry.name, &wanted))
+        .filter(|entry| is_wanted(entry.name, &filters))
         .map(|entry| (entry.name.to_owned(), Value::String(page(entry))))
         .collect();
     Ok(Value::Object(pages).into())
 }
 
 fn list_functions(_: &Context, args: &Args) -> Outcomes {
-    let wanted = args.rest_texts()?;
+    let filters = args.rest_texts()?;
     let names: Vec<&str> =
-        catalog::all().map(|entry| entry.name).filter(|name| is_wanted(name, &wanted)).collect();
+        catalog::all().map(|entry| entry.name).filter(|name| is_wanted(name, &filters)).collect();
     Ok(json!(names).into())
 }
 
 fn state_doc(_: &Context, args: &Args) -> Outcomes {
-    let wanted = args.rest_texts()?;
-    let states = all_states().filter(|state| is_wanted(state.name, &wanted));
+    let filters = args.rest_texts()?;
+    let states = all_states().filter(|state| is_wanted(state.name, &filters));
     Ok(states
         .map(|state| (state.name, format!("{}\n\n    {}\n", state.doc, state.usage())))
         .collect::<Value>()
@@ -48,10 +49,10 @@ fn state_doc(_: &Context, args: &Args) -> Outcomes {
 }
 
 fn list_state_functions(_: &Context, args: &Args) -> Outcomes {
-    let wanted = args.rest_texts()?;
+    let filters = args.rest_texts()?;
     Ok(all_states()
         .map(|state| state.name)
-        .filter(|name| is_wanted(name, &wanted))
+        .filter(|name| is_wanted(name, &filters))
         .collect::<Value>()
         .into())
 }

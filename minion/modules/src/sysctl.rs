@@ -1,9 +1,10 @@
-//! `sysctl.*`: settings of the kernel, in `/proc/sys` and in the file that restores them at boot.
+//! The `sysctl.*` functions and state, which manage kernel settings in `/proc/sys` and in the file
+//! that restores them at boot.
 //!
-//! **Invariant.** A name cannot lead out of `/proc/sys`.
+//! **Invariant.** A setting's name cannot lead out of `/proc/sys`.
 //!
-//! **Caveat.** As in Salt, the file is written first: it keeps a value that the running kernel
-//! refuses, as in an image that is being built.
+//! **Caveat.** As in Salt, the file is written first. It therefore retains a value that the running
+//! kernel rejects, as happens while an image is being built.
 
 use crate::words::{file_of, line};
 use crate::{
@@ -17,7 +18,7 @@ use std::path::{Path, PathBuf};
 
 const DIR: &str = "/proc/sys";
 
-/// How Salt begins a new file.
+/// The header that Salt writes at the start of a new configuration file.
 const HEAD: &str = "#\n# Kernel sysctl configuration\n#\n";
 
 pub(crate) const STATES: &[State] = &[State {
@@ -40,6 +41,7 @@ pub(crate) const FUNCTIONS: &[Function] = &[
     Function::reads("sysctl.show", show),
 ];
 
+/// A kernel setting, with its file in `/proc/sys` and its desired value.
 struct Setting {
     name: String,
     path: PathBuf,
@@ -50,7 +52,8 @@ impl Setting {
     fn read(args: &Args) -> Result<Self, ArgumentError> {
         let name = args.word("name", "._-/")?;
 
-        // As for sysctl(8), the first separator says which of the two is one.
+        // As in sysctl(8), the first `.` or `/` in the name determines which of the two is the
+        // separator.
         let is_path = name.chars().find(|c| "./".contains(*c)) == Some('/');
         let path = if is_path { name.clone() } else { swap_separators(&name) };
         if path.split('/').any(|part| matches!(part, "" | "..")) {
@@ -63,6 +66,7 @@ impl Setting {
         Ok(Self { name, path: Path::new(DIR).join(path), value })
     }
 
+    /// Returns whether `value` equals the desired value, ignoring differences in white space.
     fn is(&self, value: &str) -> bool {
         self.value.split_whitespace().eq(value.split_whitespace())
     }
@@ -83,26 +87,36 @@ impl Setting {
         ))
     }
 
-    /// The text of a file with this setting in it.
+    /// Returns the configuration file `text` with this setting in it. Lines that give the setting
+    /// another value are replaced, and a new line is appended if none mentions it.
     fn kept_in(&self, text: &str) -> String {
-        let own = format!("{} = {}", self.name, self.value);
-        let mut is_named = false;
+        let setting_line = format!("{} = {}", self.name, self.value);
+        let mut is_listed = false;
         let spellings = [self.name.as_str(), &swap_separators(&self.name)];
-        let text = file_of(if text.is_empty() { HEAD } else { text }.lines().map(|line| {
-            let value = line
+        let old_text = if text.is_empty() { HEAD } else { text };
+
+        let mut lines = Vec::new();
+        for line in old_text.lines() {
+            // A leading `-` tells sysctl(8) to ignore errors, and is not part of the name.
+            let assignment = line
                 .split_once('=')
                 .filter(|(name, _)| spellings.contains(&name.trim().trim_start_matches('-')));
-            is_named |= value.is_some();
-            if value.is_some_and(|(_, value)| !self.is(value)) { &own } else { line }
-        }));
-        if is_named { text } else { format!("{text}{own}\n") }
+            is_listed |= assignment.is_some();
+            let is_outdated = assignment.is_some_and(|(_, value)| !self.is(value));
+            lines.push(if is_outdated { setting_line.as_str() } else { line });
+        }
+
+        let text = file_of(lines);
+        if is_listed { text } else { format!("{text}{setting_line}\n") }
     }
 }
 
+/// Exchanges `.` and `/`, which converts between a setting's name and its path below `/proc/sys`.
 fn swap_separators(name: &str) -> String {
     name.split('.').map(|part| part.replace('/', ".")).collect::<Vec<_>>().join("/")
 }
 
+/// Checks `sysctl.present`: both the running kernel and the configuration file have the value.
 fn present(host: &Host, args: &Args) -> Looked {
     args.required_text("value")?;
     let setting = Setting::read(args)?;
@@ -117,18 +131,22 @@ fn present(host: &Host, args: &Args) -> Looked {
         return Found::as_wanted(format!("Sysctl value {name} = {value} is already set"));
     }
 
-    let done =
+    let applied =
         StateResult::new(format!("Updated sysctl value {name} = {value}"), json!({name: value}));
-    let foretold = StateResult::new(
+    let predicted = StateResult::new(
         format!("Sysctl option {name} set to be changed to {value}"),
-        done.changes.clone(),
+        applied.changes.clone(),
     );
 
-    Found::differs(foretold, move |host| {
-        config.parent().map(|dir| host.create_dirs(dir)).transpose()?;
+    Found::differs(predicted, move |host| {
+        if let Some(dir) = config.parent() {
+            host.create_dirs(dir)?;
+        }
         host.write(config, new, 0o644)?;
-        (!is_live).then(|| setting.assign(host)).transpose()?;
-        Ok(done)
+        if !is_live {
+            setting.assign(host)?;
+        }
+        Ok(applied)
     })
 }
 
@@ -137,11 +155,12 @@ fn persist(host: &HostMut, args: &Args) -> Outcomes {
     Ok(json!(if report.changes == json!({}) { "Already set" } else { "Updated" }).into())
 }
 
+/// Implements `sysctl.show`: returns all settings that every user may read.
 fn show(host: &Host, _: &Args) -> Outcomes {
     let public = host
         .walk(DIR, usize::MAX)?
         .into_iter()
-        .filter(|(_, found)| found.is_file() && found.mode() & 0o004 != 0);
+        .filter(|(_, metadata)| metadata.is_file() && metadata.mode() & 0o004 != 0);
     let setting = |path: PathBuf| {
         let name = swap_separators(path.strip_prefix(DIR).ok()?.to_str()?);
         Some((name, host.read_text(&path).ok()??.trim_end().to_owned()))

@@ -1,5 +1,5 @@
-//! `system.*`: turning the host off and on, its name, and its time. Setting the clock is left to
-//! NTP.
+//! The `system.*` functions, which shut down or reboot the host, manage its name and description,
+//! and report its time. Setting the clock is left to NTP.
 
 use crate::timezone::{formatted, now};
 use crate::words::file_of;
@@ -26,10 +26,10 @@ pub(crate) const FUNCTIONS: &[Function] = &[
     Function::writes("system.shutdown", |host, args| shutdown(host, args, "-h")),
 ];
 
-fn shutdown(host: &HostMut, args: &Args, how: &str) -> Outcomes {
+fn shutdown(host: &HostMut, args: &Args, flag: &str) -> Outcomes {
     let when =
         args.integer::<u32>("at_time")?.map_or("now".into(), |minutes| format!("+{minutes}"));
-    Ok(json!(host.run(&host.tool("shutdown").args([how, &when]))?.checked()?).into())
+    Ok(json!(host.run(&host.tool("shutdown").args([flag, &when]))?.checked()?).into())
 }
 
 fn time(host: &Host, args: &Args, format: &str) -> Outcomes {
@@ -49,7 +49,7 @@ fn description(host: &Host, _: &Args) -> Outcomes {
 }
 
 fn set_description(host: &HostMut, args: &Args) -> Outcomes {
-    let escape = |text: String, sign| text.replace(sign, &format!("\\{sign}"));
+    let escape = |text: String, special| text.replace(special, &format!("\\{special}"));
     let escaped =
         ['\\', '"', '$', '`'].into_iter().fold(args.line("desc")?.unwrap_or_default(), escape);
     let others = file_of(

@@ -1,7 +1,7 @@
-//! `timezone.*`: the host's time zone, which is the link `/etc/localtime`, and whether its hardware
-//! clock runs in UTC.
+//! The `timezone.*` functions and state. They manage the host's time zone, which is the link
+//! `/etc/localtime`, and whether its hardware clock runs in UTC.
 //!
-//! **Invariant.** Setting the zone changes files only. `timedatectl set-timezone` would also tell
+//! **Invariant.** Setting the zone only changes files. `timedatectl set-timezone` would also notify
 //! the kernel, which can move the clock.
 
 use crate::host::cannot;
@@ -19,7 +19,8 @@ use std::path::{Path, PathBuf};
 const LOCALTIME: &str = "/etc/localtime";
 const ADJTIME: &str = "/etc/adjtime";
 
-/// What the name of a zone may have. Without a dot it cannot lead out of its directory.
+/// The characters allowed in a zone name besides letters and digits. Without a dot, a name cannot
+/// lead out of the zoneinfo directory.
 const ZONE_SIGNS: &str = "/_+-";
 
 pub(crate) const STATES: &[State] = &[State {
@@ -46,7 +47,7 @@ pub(crate) const FUNCTIONS: &[Function] = &[
     }),
 ];
 
-/// The time in the host's zone.
+/// Returns the current time in the host's time zone, which is UTC if there is no `/etc/localtime`.
 pub(crate) fn now(host: &Host) -> Result<Zoned, FunctionError> {
     let zone =
         host.read(LOCALTIME)?.map_or(Ok(TimeZone::UTC), |rules| TimeZone::tzif("local", &rules));
@@ -54,7 +55,7 @@ pub(crate) fn now(host: &Host) -> Result<Zoned, FunctionError> {
     zone.and_then(|zone| Ok(now?.to_zoned(zone))).map_err(cannot("read", LOCALTIME))
 }
 
-/// A time as strftime(3) writes it.
+/// Formats `time` with a strftime(3) `format`, as the result of an execution function.
 pub(crate) fn formatted(time: &Zoned, format: &str) -> Outcomes {
     Ok(json!(
         jiff::fmt::strtime::format(format, time).map_err(cannot("write the time as", format))?
@@ -62,32 +63,39 @@ pub(crate) fn formatted(time: &Zoned, format: &str) -> Outcomes {
     .into())
 }
 
+/// Checks `timezone.system`: the host has the zone `name` and, with `utc`, a hardware clock in UTC.
 fn system(host: &Host, args: &Args) -> Looked {
     let name = args.word("name", ZONE_SIGNS)?;
     let utc = args.flag("utc", true)?;
     let sets_zone = !has_zone(host, &name)?;
     let sets_clock = utc && is_clock_local(host)?;
+
     let mut changes = Map::new();
-    let mut foretold = Vec::new();
-    let mut done = Vec::new();
+    let mut predicted_comments = Vec::new();
+    let mut applied_comments = Vec::new();
     if sets_zone {
         changes.insert("timezone".into(), json!(name));
-        foretold.push(format!("Timezone {name} needs to be set"));
-        done.push(format!("Set timezone {name}"));
+        predicted_comments.push(format!("Timezone {name} needs to be set"));
+        applied_comments.push(format!("Set timezone {name}"));
     }
     if sets_clock {
         changes.insert("utc".into(), json!(true));
-        foretold.push("UTC needs to be set to True".into());
-        done.push("Set UTC to True".into());
+        predicted_comments.push("UTC needs to be set to True".into());
+        applied_comments.push("Set UTC to True".into());
     }
+
     if changes.is_empty() {
         return Found::as_wanted(format!("Timezone {name} already set"));
     }
 
-    Found::differs(StateResult::new(foretold.join(", "), changes.clone()), move |host| {
-        sets_zone.then(|| set_zone(host, &name)).transpose()?;
-        sets_clock.then(|| set_clock_local(host, false)).transpose()?;
-        Ok(StateResult::new(done.join(", "), changes))
+    Found::differs(StateResult::new(predicted_comments.join(", "), changes.clone()), move |host| {
+        if sets_zone {
+            set_zone(host, &name)?;
+        }
+        if sets_clock {
+            set_clock_local(host, false)?;
+        }
+        Ok(StateResult::new(applied_comments.join(", "), changes))
     })
 }
 
@@ -95,6 +103,8 @@ fn rules(zone: &str) -> PathBuf {
     format!("/usr/share/zoneinfo/{zone}").into()
 }
 
+/// Returns the name of the host's zone, from the link `/etc/localtime` or else from
+/// `/etc/timezone`. The default is `UTC`.
 fn zone(host: &Host) -> Result<String, FunctionError> {
     let linked = host
         .link(LOCALTIME)
@@ -102,8 +112,8 @@ fn zone(host: &Host) -> Result<String, FunctionError> {
     Ok(linked.or(host.read_text("/etc/timezone")?).map_or("UTC".into(), |zone| zone.trim().into()))
 }
 
-/// By its name, so `UTC` is not `Etc/UTC`; by its rules alone where the host has a copy and no
-/// link.
+/// Returns whether the host's time zone is `name`. If `/etc/localtime` is a link, the names must
+/// match too, so `UTC` differs from `Etc/UTC`. If it is a copy, only the contents are compared.
 fn has_zone(host: &Host, name: &str) -> Result<bool, FunctionError> {
     let is_named = host.link(LOCALTIME).is_none() || zone(host)? == name;
     Ok(is_named && host.is_file(rules(name)) && host.read(rules(name))? == host.read(LOCALTIME)?)
@@ -125,6 +135,8 @@ fn is_clock_local(host: &Host) -> Result<bool, FunctionError> {
     Ok(host.read_config(ADJTIME)?.lines().nth(2) == Some("LOCAL"))
 }
 
+/// Sets whether the hardware clock runs in local time, with `timedatectl` under systemd and
+/// otherwise in the third line of `/etc/adjtime`.
 fn set_clock_local(host: &HostMut, local: bool) -> Result<(), FunctionError> {
     if host.has_systemd() {
         return host

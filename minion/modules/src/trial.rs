@@ -1,8 +1,8 @@
-//! Makes the content of a state before the run begins, by the state's own code, to see whether tree
-//! and pillar have all for it.
+//! Builds the file content of a state before the run begins, to find missing templates and pillar
+//! keys early. It uses the state's own code for this.
 //!
-//! **It refuses** to read sources of the host, to download, and to check signatures: earlier states
-//! may still bring what those need.
+//! This module does not read local sources, download files or check signatures, because earlier
+//! states may still provide what those steps need.
 
 use crate::file::content::Content;
 use crate::file::text;
@@ -12,33 +12,41 @@ use saltern_wire::Value;
 
 pub use crate::file::recurse::managed_files;
 
-/// Fails if the state `function` is bound to fail for its templates or for a key of the pillar.
-/// Where `source` lists alternatives, the caller has put the chosen one in their place.
+/// Builds and discards the content that the state `function` would write, if that content only
+/// depends on the state tree and the pillar. If `source` is a list of alternatives, the caller must
+/// already have replaced it with the chosen one.
+///
+/// Fails if the state is certain to fail because of one of its templates or a missing pillar key.
 pub fn make_content(host: &Host, function: &str, args: &Args) -> Result<(), FunctionError> {
+    // Switch off signature checks. Each arm below also switches off arguments that would read the
+    // host.
     let args = &args.clone().with("signature", Value::Null);
-    let has = |name: &str| args.filled(name).is_some();
+    let is_set = |name: &str| args.filled(name).is_some();
     let is_tree_url = |url: &Value| url.as_str().is_some_and(|url| url.starts_with("salt://"));
-    let in_tree = |name: &str| has(name) && args.list(name).iter().all(is_tree_url);
+    let is_from_tree = |name: &str| is_set(name) && args.list(name).iter().all(is_tree_url);
+
     match function {
-        "file.managed" if in_tree("source") && has("template") => Content::of_source(
+        "file.managed" if is_from_tree("source") && is_set("template") => Content::of_source(
             host,
             args,
             &Origin::choose(host, args)?,
             &args.required_text("name")?,
         )
         .map(drop),
-        "file.managed" if has("contents_pillar") || (has("contents") && has("template")) => {
+        "file.managed"
+            if is_set("contents_pillar") || (is_set("contents") && is_set("template")) =>
+        {
             Content::inline(host, args).map(drop)
         }
-        "file.serialize" if has("dataset_pillar") => {
+        "file.serialize" if is_set("dataset_pillar") => {
             Content::serialized(host, &args.clone().with("merge_if_exists", false), "").map(drop)
         }
         "file.append" | "file.prepend" | "file.blockreplace"
-            if in_tree("source") || in_tree("sources") =>
+            if is_from_tree("source") || is_from_tree("sources") =>
         {
             text::of_sources(host, args).map(drop)
         }
-        "cmd.script" | "cmd.wait_script" if in_tree("source") && has("template") => {
+        "cmd.script" | "cmd.wait_script" if is_from_tree("source") && is_set("template") => {
             cmd::script::content(host, args).map(drop)
         }
         "pip.installed" | "pip.removed" | "virtualenv.managed"

@@ -1,11 +1,11 @@
-//! The states `webutil.*`: users in a file of Apache's `htpasswd`. The password stands on no
-//! command line.
+//! The `webutil.*` states, which manage users in an Apache `htpasswd` file. The password never
+//! appears on a command line.
 //!
-//! On a full disk `htpasswd` would cut the file short, so it works on a copy. That is written back
-//! in place, because containers mount this one file and must not go on admitting a user that has
-//! been removed.
+//! `htpasswd` would truncate the file on a full disk, so it edits a copy. The copy is then written
+//! back in place rather than renamed. Containers mount this single file, and would otherwise keep
+//! admitting a user who has been removed.
 //!
-//! **Caveat.** With `runas` it works on the file itself, with that user's rights.
+//! **Caveat.** With `runas`, `htpasswd` edits the file itself, with that user's permissions.
 
 use crate::args::check_options;
 use crate::file::absolute;
@@ -38,10 +38,12 @@ pub(crate) const STATES: &[State] = &[
     ),
 ];
 
+/// A user in an `htpasswd` file, as a state's arguments describe it.
 struct User {
     name: String,
     file: String,
     runas: Option<String>,
+    /// Whether the file already has this user.
     is_known: bool,
 }
 
@@ -62,6 +64,8 @@ impl User {
             .runas(self.runas.clone())
     }
 
+    /// Runs `htpasswd` with `switches` and `input` to change this user. Without `runas`, it edits a
+    /// temporary copy, which is then written back.
     fn edit(&self, host: &HostMut, switches: &str, input: &str) -> Result<(), FunctionError> {
         let run = |file: &Path| host.execute(&self.htpasswd(host, switches, file).stdin(input));
         if self.runas.is_some() {
@@ -78,14 +82,16 @@ impl User {
             return host.write(&self.file, edited, 0o666 & !host.umask());
         }
 
-        host.at("write", &host.follow(&self.file)?, |place| overwrite(place, &edited))
+        host.at("write", &host.follow(&self.file)?, |location| overwrite(location, &edited))
     }
 }
 
-/// Writes first what lies behind the old end: if there is no room for that, the file stays as it
-/// was.
-fn overwrite(place: &Place<'_>, content: &[u8]) -> std::io::Result<()> {
-    let file = place.open(OFlags::WRONLY)?;
+/// Overwrites the file at `location` in place with `content`.
+///
+/// The bytes beyond the old end are written first. If the disk has no space for them, the file is
+/// restored to its old length and so stays unchanged.
+fn overwrite(location: &Place<'_>, content: &[u8]) -> std::io::Result<()> {
+    let file = location.open(OFlags::WRONLY)?;
     let old_len = file.metadata()?.len();
     let growth =
         usize::try_from(old_len).ok().and_then(|end| content.get(end..)).unwrap_or_default();
@@ -97,11 +103,14 @@ fn overwrite(place: &Place<'_>, content: &[u8]) -> std::io::Result<()> {
     file.set_len(content.len() as u64)
 }
 
+/// Checks `webutil.user_exists`. An existing user is only rewritten with `force`, or with `update`
+/// if the password differs.
 fn exists(host: &Host, args: &Args) -> Looked {
     let user = User::read(host, args)?;
     let switches = format!("-i{}", args.text("options")?.unwrap_or_default());
     check_options(std::slice::from_ref(&switches), "imBdsp25C0134678", &[])?;
 
+    // A missing password is only an error once it is needed.
     let password =
         args.line("password")?.ok_or_else(|| ArgumentError("password is missing".into()));
     if user.is_known && !args.flag("force", false)? {
@@ -113,6 +122,7 @@ fn exists(host: &Host, args: &Args) -> Looked {
         }
     }
 
+    // Add `-c` to create a missing file.
     let switches =
         if host.is_file(&user.file) { switches } else { switches.replacen('i', "ci", 1) };
     let input = password? + "\n";

@@ -1,54 +1,60 @@
-//! Names and numbers of users and groups: from the host's files, and from its name service for
-//! those of a directory.
+//! Looks up users and groups by name or ID. The host's `/etc/passwd` and `/etc/group` are tried
+//! first, then its name service, which also covers directory services such as LDAP.
 
 use super::Host;
 use crate::process::Program;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
-/// Rows that were looked up, by database and key.
+/// A cache of account lookups, by database (`passwd` or `group`) and key. `None` records that there
+/// is no such account.
 #[derive(Default)]
 struct Rows(RefCell<BTreeMap<(&'static str, String), Option<String>>>);
 
 impl Host {
-    /// The number of a user. A number stands for itself.
+    /// Returns the UID of `user`, or `None` if there is no such user. A numeric `user` is taken as
+    /// the UID.
     pub fn uid(&self, user: &str) -> Option<u32> {
         self.number("passwd", user)
     }
 
-    /// The number of a group. A number stands for itself.
+    /// Returns the GID of `group`, or `None` if there is no such group. A numeric `group` is taken
+    /// as the GID.
     pub fn gid(&self, group: &str) -> Option<u32> {
         self.number("group", group)
     }
 
-    /// The name of a user, or the number where it has none.
+    /// Returns the name of the user `uid`, or the UID as a string if it has no name.
     pub fn user_name(&self, uid: u32) -> String {
         self.field("passwd", &uid.to_string(), 0).unwrap_or_else(|| uid.to_string())
     }
 
-    /// The name of a group, or the number where it has none.
+    /// Returns the name of the group `gid`, or the GID as a string if it has no name.
     pub fn group_name(&self, gid: u32) -> String {
         self.field("group", &gid.to_string(), 0).unwrap_or_else(|| gid.to_string())
     }
 
-    /// The home directory of a user, by name or number.
+    /// Returns the home directory of a user, given by name or UID. Returns `None` if there is no
+    /// such user.
     pub fn home(&self, user: &str) -> Option<String> {
         self.field("passwd", user, 5)
     }
 
-    /// The number of a user's own group.
+    /// Returns the GID of a user's primary group, or `None` if there is no such user.
     pub fn primary_gid(&self, user: &str) -> Option<u32> {
         self.field("passwd", user, 3)?.parse().ok()
     }
 
+    /// Returns the numeric ID for `key`, which is a name in `database` or already a number.
     fn number(&self, database: &'static str, key: &str) -> Option<u32> {
-        // To chown(2) the highest number means "leave it".
+        // Reject `u32::MAX`, which chown(2) interprets as "do not change".
         key.parse()
             .ok()
             .or_else(|| self.field(database, key, 2)?.parse().ok())
             .filter(|number| *number != u32::MAX)
     }
 
+    /// Returns one column, counted from 0, of the account `key` in `database`. Lookups are cached.
     fn field(&self, database: &'static str, key: &str, column: usize) -> Option<String> {
         let rows = self.cached(|| Ok(Rows::default())).ok()?;
         let mut rows = rows.0.borrow_mut();
@@ -56,6 +62,8 @@ impl Host {
         row.as_ref()?.split(':').nth(column).map(str::to_owned)
     }
 
+    /// Returns the line for the account `key`, a name or numeric ID, from `/etc/DATABASE` or else
+    /// from `getent`.
     fn row(&self, database: &str, key: &str) -> Option<String> {
         let local = self.read_text(format!("/etc/{database}")).ok().flatten().unwrap_or_default();
         let column = if key.parse::<u32>().is_ok() { 2 } else { 0 };

@@ -1,8 +1,8 @@
-//! Sources of files: `salt://`, the host's own files, and `http`, `https` and `ftp` by the program
-//! `curl`.
+//! Fetches source files from `salt://` URLs, from local paths, and over `http`, `https` and `ftp`
+//! with `curl`.
 //!
-//! **Invariants.** A download lies in a private temporary file, which ends with its [`Fetched`].
-//! The password of a URL stands on no command line and in no message.
+//! **Invariants.** A download is stored in a private temporary file, which is deleted when its
+//! [`Fetched`] is dropped. The password of a URL never appears on a command line or in a message.
 
 use super::{Host, cannot, read};
 use crate::paths::{LastLink, Resolver};
@@ -12,30 +12,33 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 use tempfile::TempPath;
 
-/// A server that sends nothing for a minute has failed, and a redirection leads to no other kind of
-/// source.
+/// The options for every `curl` download. The download fails if the server sends nothing for a
+/// minute, and redirects may only lead to `http`, `https` or `ftp`.
 const CURL_OPTIONS: &str = "--disable --silent --show-error --fail --location --globoff \
                             --proto-redir =http,https,ftp --connect-timeout 30 --speed-limit 1 \
                             --speed-time 60 --config -";
 
-/// Where a file comes from.
+/// The origin of a source file, parsed from its URL.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Source<'a> {
-    /// `salt://`.
+    /// A `salt://` file from the state tree.
     Tree {
-        /// The environment.
+        /// The Salt environment.
         saltenv: &'a str,
-        /// From its file root.
+        /// The path relative to the environment's file root.
         path: &'a str,
     },
-    /// An absolute path of the host.
+    /// A file on the host, given by its absolute path.
     Local(&'a str),
-    /// A download.
+    /// A file to download over `http`, `https` or `ftp`.
     Remote,
 }
 
 impl<'a> Source<'a> {
-    /// Reads a URL or an absolute path. `?saltenv=` wins over `saltenv`.
+    /// Parses a URL or an absolute path. A `?saltenv=` in a `salt://` URL overrides `saltenv`.
+    ///
+    /// Fails if the scheme is unsupported, a local path is relative, a `salt://` path contains
+    /// `..`, or a remote URL contains a control character.
     pub fn parse(url: &'a str, saltenv: &'a str) -> Result<Self, ArgumentError> {
         match url.split_once("://").filter(|_| !url.starts_with('/')).unwrap_or(("file", url)) {
             ("salt", rest) => {
@@ -59,22 +62,27 @@ impl<'a> Source<'a> {
     }
 }
 
-/// The content of a source, in a file of this machine.
+/// A fetched source, whose content is available in a local file.
 #[derive(Debug)]
 pub struct Fetched {
     path: PathBuf,
-    /// Whether a job named the path, so that every use has to apply the rule for links.
+    /// Whether the source is a local path chosen by the job. Every access to such a path must apply
+    /// the rule for symbolic links in [`crate::paths`].
     is_local: bool,
+    /// The guard that deletes a downloaded file on drop.
     _download: Option<TempPath>,
 }
 
 impl Fetched {
-    /// Where it lies. Give it to a program with [`Program::path_arg`].
+    /// Returns the path of the local file. Use [`Program::path_arg`] to pass it to a program.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Opens it for reading.
+    /// Opens the local file for reading.
+    ///
+    /// Fails if the file cannot be opened. A local source must also be a regular file that is not
+    /// behind an unsafe link.
     pub fn open(&self) -> Result<File, FunctionError> {
         let file = if self.is_local {
             Resolver::machine()
@@ -86,19 +94,26 @@ impl Fetched {
         file.map_err(cannot("read", &self.path))
     }
 
-    /// All of it.
+    /// Reads the entire file.
+    ///
+    /// Fails if the file cannot be read or is larger than 256 MiB.
     pub fn bytes(&self) -> Result<Vec<u8>, FunctionError> {
         read::whole(self.open()?).map_err(cannot("read", &self.path))
     }
 }
 
 impl Host {
-    /// The content of a source that has to be there.
+    /// Makes the source at `url` available as a local file, downloading it if necessary.
+    ///
+    /// Fails if the URL is invalid, the source does not exist, or the download fails.
     pub fn fetch(&self, url: &str, saltenv: &str) -> Result<Fetched, FunctionError> {
         self.fetch_with(url, saltenv, true)
     }
 
-    /// The same; without `verify_ssl` any certificate is accepted.
+    /// Makes the source at `url` available as a local file, downloading it if necessary. If
+    /// `verify_ssl` is false, any TLS certificate is accepted.
+    ///
+    /// Fails if the URL is invalid, the source does not exist, or the download fails.
     pub fn fetch_with(
         &self,
         url: &str,
@@ -115,7 +130,9 @@ impl Host {
                 };
                 self.tree.file(saltenv, path)?.ok_or_else(missing)?
             }
-            Source::Local(path) if self.metadata(path)?.is_some_and(|found| found.is_file()) => {
+            Source::Local(path)
+                if self.metadata(path)?.is_some_and(|metadata| metadata.is_file()) =>
+            {
                 self.followed(Path::new(path))
             }
             Source::Local(path) => {
@@ -133,9 +150,12 @@ impl Host {
         Ok(Fetched { path, is_local: matches!(source, Source::Local(_)), _download: None })
     }
 
+    /// Downloads `url` to a temporary file with `curl`.
     fn download(&self, url: &str, verify_ssl: bool) -> Result<Fetched, FunctionError> {
         let file = tempfile::NamedTempFile::with_prefix("saltern-")
             .map_err(cannot("write to", std::env::temp_dir()))?;
+
+        // Pass the URL on standard input, so that a password in it stays off the command line.
         let quoted = url.replace('\\', "%5C").replace('"', "%22").replace(' ', "%20");
         let curl = Program::new("curl")
             .args(CURL_OPTIONS.split(' '))
@@ -143,7 +163,8 @@ impl Host {
             .args(["--output", &file.path().to_string_lossy()])
             .stdin(format!("url = \"{quoted}\"\n"));
 
-        // Not as the state's `runas`: the file is the minion's.
+        // Run curl as the minion's user and not as the state's `runas`, because the minion owns the
+        // temporary file.
         self.wait(process::run(&self.context, &curl))?.checked()?;
         Ok(Fetched {
             path: file.path().to_owned(),
@@ -153,7 +174,9 @@ impl Host {
     }
 }
 
-/// A URL as messages show it. A user without a password goes too: it is often a token.
+/// Returns `url` with its credentials redacted, for use in messages. A user name without a password
+/// is redacted too, because it is often a token. `ssh://` and `salt://` URLs are returned
+/// unchanged.
 pub fn without_password(url: &str) -> String {
     let Some((scheme, rest)) =
         url.split_once("://").filter(|(scheme, _)| !matches!(*scheme, "ssh" | "salt"))

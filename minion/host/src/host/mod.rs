@@ -1,11 +1,14 @@
-//! The two handles through which functions reach their host: [`Host`] looks, [`HostMut`] changes.
+//! The two handles through which functions access their host. [`Host`] can only read, and
+//! [`HostMut`] can also make changes.
 //!
-//! Both block, and belong to one thread and one run. Paths are given as the host sees them; with a
-//! root directory other than `/` they lead below that directory, also through links and `..`. Every
-//! method resolves them by the rule of [`crate::paths`].
+//! The methods of both handles block. A handle belongs to one thread and one run.
 //!
-//! **Caveats.** Programs are not confined to the root directory. That a program given to
-//! [`Host::query`] changes nothing is its caller's promise.
+//! Callers pass paths as the host sees them. If the handle's root directory is not `/`, every path
+//! stays below that directory, even through links and `..`. Every method applies the rule for
+//! symbolic links that [`crate::paths`] describes.
+//!
+//! **Caveats.** Programs are not confined to the root directory. Nothing enforces that a program
+//! passed to [`Host::query`] is read-only; the caller must make sure of that.
 
 mod accounts;
 mod fetch;
@@ -31,28 +34,34 @@ use std::time::Duration;
 use tokio::runtime::{Builder, Runtime};
 use tokio_util::sync::CancellationToken;
 
-/// Stops a run when it is dropped: the program that runs is killed, no other starts, and no state
-/// acts.
+/// A guard that stops a run when it is dropped. The running program is killed, no further program
+/// starts, and no further state is applied.
 pub type Stopper = tokio_util::sync::DropGuard;
 
-/// A host that can be looked at.
+/// A read-only handle to the minion's host, with access to its files, programs and accounts.
 pub struct Host {
-    /// The minion, its grains and its clock.
+    /// The minion's ID, grains and clock.
     pub context: Context,
+    /// The directory that is treated as `/`.
     root: PathBuf,
+    /// The source of `salt://` files, templates and pillar.
     tree: Rc<dyn Tree>,
+    /// Cached information about the host, which is cleared after every change.
     cached: Slots,
+    /// The values that the states of one run share.
     kept: Slots,
-    /// The state's own `runas` and `umask`.
+    /// The current state's `runas` and `umask` arguments, in that order.
     login: RefCell<(Option<String>, Option<String>)>,
+    /// The token that is cancelled when the run is stopped.
     stopped: CancellationToken,
+    /// The runtime that drives programs and timers, created on first use.
     runtime: OnceCell<std::io::Result<Runtime>>,
 }
 
-/// A host that can be changed.
+/// A handle to the minion's host that can make changes. It dereferences to [`Host`] for reading.
 pub struct HostMut(Host);
 
-/// At most one value of each type.
+/// A collection that holds at most one value of each type.
 #[derive(Default)]
 struct Slots(RefCell<Vec<Rc<dyn Any>>>);
 
@@ -69,37 +78,43 @@ impl Slots {
 }
 
 impl Host {
-    /// The directory that stands for `/`.
+    /// Returns the directory that this handle treats as `/`.
     pub fn root(&self) -> &Path {
         &self.root
     }
 
-    /// Files, templates and pillar of the run.
+    /// Returns the run's source of `salt://` files, templates and pillar.
     pub fn tree(&self) -> &(dyn Tree + 'static) {
         self.tree.as_ref()
     }
 
-    /// A grain that is a text.
+    /// Returns the grain `name`, or `None` if it is absent or not a string.
     pub fn grain(&self, name: &str) -> Option<&str> {
         self.context.grains.get(name).and_then(Value::as_str)
     }
 
-    /// Runs a program that changes nothing. An exit code other than 0 is no error: see
-    /// [`Ran::checked`].
+    /// Runs a read-only program and returns its output.
+    ///
+    /// Fails if the program cannot be started or the run is stopped. A non-zero exit code is not an
+    /// error; use [`ProgramOutput::checked`] for that.
     pub fn query(&self, program: &Program) -> Result<Ran, FunctionError> {
         self.wait(process::run(&self.context, &self.with_login(program.clone())))
     }
 
-    /// Waits, unless the run is stopped.
-    pub fn sleep(&self, length: Duration) -> Result<(), FunctionError> {
+    /// Blocks for `duration`.
+    ///
+    /// Fails if the run is stopped before then.
+    pub fn sleep(&self, duration: Duration) -> Result<(), FunctionError> {
         self.wait(async {
-            tokio::time::sleep(length).await;
+            tokio::time::sleep(duration).await;
             Ok(())
         })
     }
 
-    /// The `T` that `read` found out about the host. It is read again after anything has been
-    /// changed.
+    /// Returns the cached value of type `T`, or calls `read` and caches its result. The cache holds
+    /// one value per type and is cleared after every change to the host.
+    ///
+    /// Fails if `read` fails.
     pub fn cached<T: 'static>(
         &self,
         read: impl FnOnce() -> Result<T, FunctionError>,
@@ -107,28 +122,31 @@ impl Host {
         self.cached.get().map_or_else(|| Ok(self.cached.put(read()?)), Ok)
     }
 
-    /// The `T` that the states of this run share.
+    /// Returns the value of type `T` that all states of this run share. It starts as
+    /// `T::default()`.
     pub fn kept<T: Default + 'static>(&self) -> Rc<T> {
         self.kept.get().unwrap_or_else(|| self.kept.put(T::default()))
     }
 
-    /// A handle by which another thread stops the run.
+    /// Returns a guard that stops the run when it is dropped, which may happen on another thread.
     pub fn stopper(&self) -> Stopper {
         self.stopped.clone().drop_guard()
     }
 
-    /// Whether a [`Stopper`] was dropped.
+    /// Returns whether the run was stopped by dropping a [`StopGuard`].
     pub fn is_stopped(&self) -> bool {
         self.stopped.is_cancelled()
     }
 
-    /// `program` with the state's `runas` and `umask`, unless it has its own.
+    /// Returns `program` with the current state's `runas` and `umask`, except where the program
+    /// sets its own.
     pub fn with_login(&self, program: Program) -> Program {
         let (runas, umask) = self.login.borrow().clone();
         Program { runas: program.runas.or(runas), umask: program.umask.or(umask), ..program }
     }
 
-    /// The bits that new files and directories lack.
+    /// Returns the umask for new files and directories: the current state's `umask`, or 022 by
+    /// default.
     pub fn umask(&self) -> u32 {
         self.login
             .borrow()
@@ -138,8 +156,10 @@ impl Host {
             .unwrap_or(0o022)
     }
 
-    /// Drives `work` on a runtime of this handle: the caller's own may be gone when its job is
-    /// killed.
+    /// Runs the future `work` to completion on this handle's own runtime. The caller's runtime
+    /// cannot be used, because it may shut down when the job is killed.
+    ///
+    /// Fails if `work` fails, the run is stopped, or the runtime cannot be created.
     pub fn wait<T>(
         &self,
         work: impl Future<Output = Result<T, FunctionError>>,
@@ -152,24 +172,30 @@ impl Host {
 }
 
 impl HostMut {
-    /// The host below `root`, which is `/` except in tests and swarms.
+    /// Creates a handle that treats `root` as `/`. The root is `/` except in tests and in swarms of
+    /// simulated minions.
     pub fn new(context: Context, root: impl Into<PathBuf>, tree: Rc<dyn Tree>) -> Self {
         let (cached, kept, login, stopped, runtime) = Default::default();
         Self(Host { context, root: root.into(), tree, cached, kept, login, stopped, runtime })
     }
 
-    /// Sets `runas` and `umask`, which every state may have, until they are set again. A program's
-    /// own win.
+    /// Sets the user and umask for programs, until the next call. Every state accepts these two
+    /// arguments. A program's own settings take precedence.
     pub fn set_login(&self, runas: Option<String>, umask: Option<String>) {
         self.login.replace((runas, umask));
     }
 
-    /// Runs a program. An exit code other than 0 is no error: see [`Ran::checked`].
+    /// Runs a program that may change the host, and returns its output.
+    ///
+    /// Fails if the program cannot be started or the run is stopped. A non-zero exit code is not an
+    /// error; use [`ProgramOutput::checked`] for that.
     pub fn run(&self, program: &Program) -> Result<Ran, FunctionError> {
         self.change(|| self.query(program))
     }
 
-    /// Does `work` unless the run is stopped, and forgets what was [cached](Host::cached).
+    /// Runs `work`, which changes the host, and then clears the [cache](Host::cached).
+    ///
+    /// Fails if `work` fails. If the run was stopped, fails without calling `work`.
     pub fn change<T>(
         &self,
         work: impl FnOnce() -> Result<T, FunctionError>,

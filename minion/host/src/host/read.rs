@@ -1,5 +1,5 @@
-//! Reading the host's files. A file that is not there is `None`; one that cannot be read is a
-//! failure, never an empty file.
+//! The methods that read the host's files. A missing file is reported as `None`. An unreadable file
+//! is an error, and is never treated as empty.
 
 use super::Host;
 use crate::FunctionError;
@@ -13,11 +13,11 @@ use std::io::{self, Read};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-/// Bytes of a file that is read as a whole, to be edited or rendered. Copies and hashes stream, and
-/// have no limit.
+/// The maximum size, in bytes, of a file that is read into memory to be edited or rendered. Copying
+/// and hashing stream the file and have no limit.
 const WHOLE_BYTES_MAX: u64 = 256 << 20;
 
-/// Turns an error into `Cannot VERB PATH: error`.
+/// Returns a closure for `map_err` that formats an error as `Cannot VERB PATH: ERROR`.
 pub fn cannot<E: Display>(verb: &str, path: impl AsRef<Path>) -> impl Fn(E) -> FunctionError {
     move |error| {
         FunctionError::Failed(format!("Cannot {verb} {}: {error}", path.as_ref().display()))
@@ -30,11 +30,11 @@ impl Host {
         Resolver::below(&self.root)
     }
 
-    /// Returns the name of `path` for a program, which is not confined to the root directory. A
-    /// link at its end is not followed.
+    /// Translates `path` to the real path to pass to a program, since programs are not confined to
+    /// the handle's root directory. A symbolic link in the last component is not followed.
     ///
-    /// The result is not checked: declare it with [`Program::uses`](crate::Program::uses) or
-    /// `Program::path_arg`.
+    /// The result is not checked for unsafe links. Declare it with
+    /// [`Program::uses`](crate::Program::uses) or `Program::path_arg` to have it checked.
     pub fn path(&self, path: impl AsRef<Path>) -> PathBuf {
         let path = path.as_ref();
         match path.parent().zip(path.file_name()) {
@@ -43,36 +43,46 @@ impl Host {
         }
     }
 
-    /// Does the same as [`Host::path`] for a program that follows a link at the end.
+    /// Translates `path` to the real path to pass to a program, like [`Host::path`], but also
+    /// follows a symbolic link in the last component.
     pub fn followed(&self, path: &Path) -> PathBuf {
         if self.root == Path::new("/") {
             return self.root.join(path);
         }
-        // A refused link stays in the path, where the check of the program finds it.
+        // If the path has an unsafe link, leave the link in. The check before the program starts
+        // will reject it.
         let path = self.follow(path).unwrap_or_else(|_| path.into());
         self.root.join(path.strip_prefix("/").unwrap_or(&path))
     }
 
-    /// Returns `path` without links, `.` and `..`, as far as it exists. Fails on a link that the
-    /// rule refuses.
+    /// Returns `path` with symbolic links, `.` and `..` resolved. Components that do not exist are
+    /// left as they are.
+    ///
+    /// Fails if a component cannot be accessed, or if a link is unsafe (see [`crate::paths`]).
     pub fn follow(&self, path: impl AsRef<Path>) -> Result<PathBuf, FunctionError> {
         self.resolver().follow(path.as_ref()).map_err(cannot("follow", path))
     }
 
-    /// Does the same through the links of all users. The result is for comparing and showing: never
-    /// read or change it.
+    /// Returns `path` with symbolic links, `.` and `..` resolved, following even unsafe links of
+    /// other users. Only compare or display the result. Never read or change the file at that path.
     pub fn resolve(&self, path: impl AsRef<Path>) -> PathBuf {
         self.resolver().follow_unchecked(path.as_ref())
     }
 
-    /// What is at `path`, behind links.
+    /// Returns the metadata of the file that `path` leads to, following symbolic links. Returns
+    /// `None` if there is no such file.
+    ///
+    /// Fails if the path cannot be accessed or has an unsafe link.
     pub fn metadata(&self, path: impl AsRef<Path>) -> Result<Option<Metadata>, FunctionError> {
-        let found =
+        let metadata =
             self.inspect(path.as_ref(), LastLink::Follow).map_err(cannot("look at", &path))?;
-        Ok(found.filter(|found| found.is_dir() || !names_directory(path.as_ref())))
+        Ok(metadata.filter(|metadata| metadata.is_dir() || !names_directory(path.as_ref())))
     }
 
-    /// What is at `path`, which may be a link.
+    /// Returns the metadata of `path` without following a symbolic link in the last component.
+    /// Returns `None` if there is no such file.
+    ///
+    /// Fails if the path cannot be accessed or has an unsafe link.
     pub fn symlink_metadata(
         &self,
         path: impl AsRef<Path>,
@@ -80,32 +90,39 @@ impl Host {
         self.inspect(path.as_ref(), LastLink::Keep).map_err(cannot("look at", path))
     }
 
-    /// Returns the type of what `path` leads to, or `None` if there is nothing.
+    /// Returns the type of the file that `path` leads to, or `None` if there is no such file.
     ///
-    /// A link at the end is followed whichever user controls it. This reveals only the type, and
-    /// tests for a user's `venv/bin/python` need it. Whatever then reads or changes the file
-    /// applies the rule in full.
+    /// A symbolic link in the last component is followed even if another user controls it. That
+    /// reveals only the type, and is needed to test for files such as a user's `venv/bin/python`.
+    /// Any later read or write still checks all links.
+    ///
+    /// Fails if the path cannot be accessed, or has an unsafe link before its last component.
     pub fn file_type(&self, path: impl AsRef<Path>) -> Result<Option<FileType>, FunctionError> {
-        let found = match self.symlink_metadata(&path)? {
+        let metadata = match self.symlink_metadata(&path)? {
             Some(link) if link.is_symlink() => self.symlink_metadata(self.resolve(&path))?,
             other => other,
         };
-        let found = found.map(|found| found.file_type()).filter(|found| !found.is_symlink());
-        Ok(found.filter(|found| found.is_dir() || !names_directory(path.as_ref())))
+        let file_type =
+            metadata.map(|metadata| metadata.file_type()).filter(|kind| !kind.is_symlink());
+        Ok(file_type.filter(|kind| kind.is_dir() || !names_directory(path.as_ref())))
     }
 
-    /// Whether `path` leads to a directory, as [`Host::file_type`] tells it.
+    /// Returns whether `path` leads to a directory, according to [`Host::file_type`]. Returns false
+    /// on any error.
     pub fn is_dir(&self, path: impl AsRef<Path>) -> bool {
-        matches!(self.file_type(path), Ok(Some(found)) if found.is_dir())
+        matches!(self.file_type(path), Ok(Some(kind)) if kind.is_dir())
     }
 
-    /// Whether `path` leads to a regular file, as [`Host::file_type`] tells it.
+    /// Returns whether `path` leads to a regular file, according to [`Host::file_type`]. Returns
+    /// false on any error.
     pub fn is_file(&self, path: impl AsRef<Path>) -> bool {
-        matches!(self.file_type(path), Ok(Some(found)) if found.is_file())
+        matches!(self.file_type(path), Ok(Some(kind)) if kind.is_file())
     }
 
-    /// Fails if a link before the last name of `path` is refused, which `is_file`, `is_dir` and
-    /// `link` answer with "no".
+    /// Checks the parent directories of `path` for unsafe symbolic links. `is_file`, `is_dir` and
+    /// `link` cannot report those, and treat such a path as missing.
+    ///
+    /// Fails only if there is such a link.
     pub fn check_parents(&self, path: impl AsRef<Path>) -> Result<(), FunctionError> {
         match self.resolver().handle(path.as_ref(), LastLink::Keep) {
             Err(error) if UnsafePathError::caused(&error) => Err(cannot("look at", path)(error)),
@@ -113,72 +130,93 @@ impl Host {
         }
     }
 
-    /// The target of the link at `path`, if there is one.
+    /// Returns the target of the symbolic link at `path`, or `None` if there is no readable link.
     pub fn link(&self, path: impl AsRef<Path>) -> Option<PathBuf> {
         self.resolver()
             .locate(path.as_ref(), LastLink::Keep)
-            .and_then(|place| place.read_link())
+            .and_then(|location| location.read_link())
             .ok()
     }
 
-    /// Opens a regular file for reading. A pipe or a device, which might never end, is refused.
+    /// Opens a regular file for reading. Returns `None` if there is no such file.
+    ///
+    /// Fails if the file cannot be opened, is behind an unsafe link, or is not a regular file.
+    /// Reading a pipe or a device might never finish.
     pub fn open(&self, path: impl AsRef<Path>) -> Result<Option<File>, FunctionError> {
-        let place = self.resolver().locate(path.as_ref(), LastLink::Follow);
-        let file =
-            present(place.and_then(|place| open_regular(&place))).map_err(cannot("read", &path))?;
+        let location = self.resolver().locate(path.as_ref(), LastLink::Follow);
+        let file = present(location.and_then(|location| open_regular(&location)))
+            .map_err(cannot("read", &path))?;
         Ok(file.filter(|_| !names_directory(path.as_ref())))
     }
 
-    /// The same for a file that has to be there.
+    /// Opens a regular file for reading.
+    ///
+    /// Fails if the file does not exist, or for the same reasons as [`Host::open`].
     pub fn open_existing(&self, path: impl AsRef<Path>) -> Result<File, FunctionError> {
         self.open(&path)?.ok_or("there is no such file").map_err(cannot("read", path))
     }
 
-    /// The content of a file.
+    /// Returns the content of a file, or `None` if there is no such file.
+    ///
+    /// Fails if the file cannot be read, is not a regular file, or is larger than 256 MiB.
     pub fn read(&self, path: impl AsRef<Path>) -> Result<Option<Vec<u8>>, FunctionError> {
         self.open(&path)?.map(whole).transpose().map_err(cannot("read", path))
     }
 
-    /// The content of a file as text. Bytes that are no UTF-8 become replacement characters: do not
-    /// write it back.
+    /// Returns the content of a file as text, or `None` if there is no such file. Invalid UTF-8
+    /// becomes replacement characters, so do not write the text back.
+    ///
+    /// Fails for the same reasons as [`Host::read`].
     pub fn read_text(&self, path: impl AsRef<Path>) -> Result<Option<String>, FunctionError> {
         Ok(self.read(path)?.map(|bytes| String::from_utf8_lossy(&bytes).into_owned()))
     }
 
-    /// The paths of what is in a directory, sorted; none if it is not there.
+    /// Returns the sorted paths of the entries of `dir`. The list is empty if the directory does
+    /// not exist.
+    ///
+    /// Fails if the directory cannot be listed or is behind an unsafe link.
     pub fn children(&self, dir: impl AsRef<Path>) -> Result<Vec<PathBuf>, FunctionError> {
         let dir = dir.as_ref();
-        let names = self.resolver().locate(dir, LastLink::Follow).and_then(|place| place.list());
+        let names =
+            self.resolver().locate(dir, LastLink::Follow).and_then(|location| location.list());
         let names = present(names).map_err(cannot("list", dir))?.unwrap_or_default();
         let mut children: Vec<PathBuf> = names.iter().map(|name| dir.join(name)).collect();
         children.sort();
         Ok(children)
     }
 
-    /// Everything down to `depth` levels below a directory, each directory before its content.
-    /// Links in it are not followed.
+    /// Returns the path and metadata of every entry up to `depth` levels below `dir`, sorted so
+    /// that each directory precedes its content. Symbolic links inside `dir` are not followed.
+    ///
+    /// Fails if a directory cannot be listed or an entry cannot be accessed.
     pub fn walk(
         &self,
         dir: impl AsRef<Path>,
         depth: usize,
     ) -> Result<Vec<(PathBuf, Metadata)>, FunctionError> {
-        let mut found = Vec::new();
-        let mut open = vec![(dir.as_ref().to_owned(), depth)];
-        while let Some((dir, depth)) = open.pop() {
-            let Some(below) = depth.checked_sub(1) else { continue };
+        let mut entries = Vec::new();
+        let mut pending = vec![(dir.as_ref().to_owned(), depth)];
+        while let Some((dir, depth)) = pending.pop() {
+            let Some(remaining_depth) = depth.checked_sub(1) else { continue };
             for path in self.children(dir)? {
                 let Some(metadata) = self.symlink_metadata(&path)? else { continue };
-                open.extend(metadata.is_dir().then(|| (path.clone(), below)));
-                found.push((path, metadata));
+                if metadata.is_dir() {
+                    pending.push((path.clone(), remaining_depth));
+                }
+                entries.push((path, metadata));
             }
         }
 
-        found.sort_by(|a, b| a.0.cmp(&b.0));
-        Ok(found)
+        entries.sort_by(|a, b| a.0.cmp(&b.0));
+        Ok(entries)
     }
 
-    /// The existing paths that a pattern of the shell matches, sorted.
+    /// Returns the existing paths that match a shell glob, sorted. As in a shell, a name that
+    /// starts with a dot only matches a pattern that starts with a dot.
+    ///
+    /// Fails if a directory cannot be listed or a path has an unsafe link.
     pub fn glob(&self, pattern: &str) -> Result<Vec<PathBuf>, FunctionError> {
+        // Expand the pattern one component at a time, starting at the root.
         let mut paths = Vec::from_iter((!pattern.is_empty()).then(|| PathBuf::from("/")));
         for part in pattern.split('/').filter(|part| !part.is_empty()) {
             if !part.contains(['*', '?', '[']) {
@@ -187,14 +225,15 @@ impl Host {
             }
 
             let glob = Glob::new(part);
-            let fits = |name: &str| {
+            let is_match = |name: &str| {
                 glob.matches(name) && (part.starts_with('.') || !name.starts_with('.'))
             };
             paths =
                 paths.iter().map(|dir| self.children(dir)).collect::<Result<Vec<_>, _>>()?.concat();
-            paths.retain(|path| fits(&path.file_name().unwrap_or_default().to_string_lossy()));
+            paths.retain(|path| is_match(&path.file_name().unwrap_or_default().to_string_lossy()));
         }
 
+        // Components without wildcards were appended unchecked, so drop paths that do not exist.
         let mut existing = Vec::new();
         for path in paths {
             match self.resolver().handle(&path, LastLink::Keep) {
@@ -209,30 +248,32 @@ impl Host {
         Ok(existing)
     }
 
-    /// The path of the program that this name would run.
+    /// Returns the path of the executable `name` in the fixed search path for commands, or `None`
+    /// if there is none.
     pub fn which(&self, name: &str) -> Option<String> {
-        let runs = |path: &PathBuf| {
-            path.metadata().is_ok_and(|found| found.is_file() && found.mode() & 0o111 != 0)
+        let is_executable = |path: &PathBuf| {
+            path.metadata().is_ok_and(|metadata| metadata.is_file() && metadata.mode() & 0o111 != 0)
         };
         PATH.split(':')
             .map(|dir| Path::new(dir).join(name))
-            .find(runs)
+            .find(is_executable)
             .map(|path| path.display().to_string())
     }
 
+    /// Returns the metadata of `path`, or `None` if there is no such file.
     fn inspect(&self, path: &Path, last: LastLink) -> io::Result<Option<Metadata>> {
         present(self.resolver().handle(path, last).and_then(|handle| handle.metadata()))
     }
 }
 
-/// Returns whether `path` ends in `/` or `/.`, so that only a directory can be meant.
+/// Returns whether `path` ends in `/` or `/.`, and so can only refer to a directory.
 fn names_directory(path: &Path) -> bool {
     matches!(path.as_os_str().as_encoded_bytes(), [.., b'/'] | [.., b'/', b'.'])
 }
 
-/// Opens the file at `place` for reading, if it is a regular one.
-pub(super) fn open_regular(place: &Place<'_>) -> io::Result<File> {
-    let file = place.open(OFlags::RDONLY)?;
+/// Opens the file at `location` for reading. Fails if it is not a regular file.
+pub(super) fn open_regular(location: &Place<'_>) -> io::Result<File> {
+    let file = location.open(OFlags::RDONLY)?;
     if file.metadata()?.is_file() {
         Ok(file)
     } else {
@@ -240,7 +281,7 @@ pub(super) fn open_regular(place: &Place<'_>) -> io::Result<File> {
     }
 }
 
-/// All bytes of a file.
+/// Reads all of `file` into memory. Fails if it is larger than [`IN_MEMORY_BYTES_MAX`].
 pub(super) fn whole(file: File) -> io::Result<Vec<u8>> {
     if file.metadata()?.len() > WHOLE_BYTES_MAX {
         return Err(io::Error::other(format!("it is larger than {} MiB", WHOLE_BYTES_MAX >> 20)));

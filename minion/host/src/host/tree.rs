@@ -1,64 +1,77 @@
-//! What functions need of the state tree. The caller supplies it: this crate knows neither masters
-//! nor templates.
+//! The interface through which functions access the state tree. The caller implements it, because
+//! this crate has no access to masters and no template engine.
 
 use crate::{FunctionError, Invocation, Outcomes};
 use saltern_wire::{Map, Value};
 use std::path::PathBuf;
 
-/// `salt://` files, templates and pillar. Paths are relative to the file root, and hold no `..`.
+/// A source of `salt://` files, rendered templates and pillar data. Paths are relative to the file
+/// root and never contain `..`.
 pub trait Tree {
-    /// Where the content of a file lies on this machine; `None` if the environment has no such
-    /// file.
+    /// Returns the path of a local copy of a file, or `None` if the environment has no such file.
+    ///
+    /// Fails if the file cannot be fetched.
     fn file(&self, saltenv: &str, path: &str) -> Result<Option<PathBuf>, FunctionError>;
 
-    /// The permission bits of a file, where they are not those of [`Tree::file`].
+    /// Returns the permission bits of a file, or `None` if those of the local copy from
+    /// [`Tree::file`] apply.
+    ///
+    /// Fails if the tree cannot be read.
     fn mode(&self, _saltenv: &str, _path: &str) -> Result<Option<u32>, FunctionError> {
         Ok(None)
     }
 
-    /// Everything below a directory, at any depth and through links, by its path from there; `None`
-    /// if there is no such directory.
+    /// Lists all entries below `dir` recursively, following symbolic links. Returns `None` if there
+    /// is no such directory.
+    ///
+    /// Fails if the tree cannot be read.
     fn list(&self, saltenv: &str, dir: &str) -> Result<Option<Vec<TreeEntry>>, FunctionError>;
 
-    /// The text of a Jinja template, as `file.managed` writes it.
+    /// Renders a Jinja template to the text that `file.managed` would write.
+    ///
+    /// Fails if the template has an error.
     fn render(&self, template: &Template<'_>) -> Result<String, FunctionError>;
 
-    /// Runs a function of the caller; `None` if it has none of that name. States ask for
-    /// `pillar.get(key, default=None, delimiter=)`, `slsutil.serialize(serializer, obj, **options)`
-    /// and `slsutil.deserialize(serializer, text)`.
+    /// Runs an execution function that the tree's implementation provides. Returns `None` if it has
+    /// no function of that name.
+    ///
+    /// States call `pillar.get(key, default=None, delimiter=)`,
+    /// `slsutil.serialize(serializer, obj, **options)` and `slsutil.deserialize(serializer, text)`.
     fn call(&self, call: &Invocation) -> Option<Outcomes>;
 }
 
-/// A file or directory of the tree.
+/// A file or directory in a listing of the state tree.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct TreeEntry {
-    /// Its path from the directory that was listed.
+    /// The entry's path, relative to the listed directory.
     pub path: String,
-    /// Whether it is a directory, or a link to one.
+    /// Whether the entry is a directory, or a link to a directory.
     pub is_dir: bool,
-    /// Its target, if it is a symbolic link.
+    /// The link's target, if the entry is a symbolic link.
     pub link: Option<String>,
 }
 
-/// A template to render.
+/// A Jinja template to render, with its variables.
 #[derive(Debug, Clone, Copy)]
 pub struct Template<'a> {
-    /// Its text.
+    /// The template's source text.
     pub text: &'a str,
-    /// Its path in the tree, if it came from there.
+    /// The template's path in the state tree, if it was read from there.
     pub path: Option<&'a str>,
-    /// The environment of its imports.
+    /// The Salt environment in which the template's imports are resolved.
     pub saltenv: &'a str,
-    /// Its variables. They win over `salt`, `grains`, `pillar`, `opts` and `saltenv`, which the
-    /// caller adds.
+    /// The template's variables. They override `salt`, `grains`, `pillar`, `opts` and `saltenv`,
+    /// which the renderer adds.
     pub context: &'a Map,
 }
 
-/// The tree of a call that is no part of a state run: it has nothing.
+/// The [`Tree`] for calls outside a state run. It provides no functions, and every request for a
+/// file or template fails.
 #[derive(Debug, Clone, Copy)]
 pub struct NoTree;
 
 impl NoTree {
+    /// Returns the error for a request that needs a state tree.
     fn lacks(what: &str) -> FunctionError {
         FunctionError::Failed(format!(
             "{what} needs a state tree, and this call has none: use it in a state"
@@ -85,14 +98,20 @@ impl Tree for NoTree {
 }
 
 impl dyn Tree {
-    /// A value of the pillar; `null` if it has none.
+    /// Returns the pillar value at `key`, whose levels are separated by `delimiter`. Returns `null`
+    /// if there is no such value.
+    ///
+    /// Fails if the tree provides no pillar or the lookup fails.
     pub fn pillar(&self, key: &str, delimiter: &str) -> Result<Value, FunctionError> {
         let keywords = [("default".into(), Value::Null), ("delimiter".into(), delimiter.into())];
         self.ask("pillar.get", vec![key.into()], Map::from_iter(keywords))
     }
 
-    /// A setting such as `postgres.port`, from the configuration, the grains or the pillar; `None`
-    /// if it is missing or empty.
+    /// Looks up a setting such as `postgres.port` in the configuration, the grains or the pillar.
+    /// Returns `None` if the setting is missing or false by Python's rules, such as an empty
+    /// string.
+    ///
+    /// Fails if `config.option` fails.
     pub fn option(&self, name: &str) -> Result<Option<Value>, FunctionError> {
         let call = Invocation {
             function: "config.option".into(),
@@ -106,7 +125,9 @@ impl dyn Tree {
             .filter(crate::python::is_true))
     }
 
-    /// The value of one of the caller's functions.
+    /// Runs a function through [`Tree::call`] and returns its value.
+    ///
+    /// Fails if the tree does not provide the function, or if the function fails.
     pub fn ask(
         &self,
         function: &str,

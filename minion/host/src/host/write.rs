@@ -1,11 +1,12 @@
-//! Changing the host's files.
+//! The methods that change the host's files.
 //!
-//! **Invariants.** A file is replaced as a whole or not at all: its successor is written beside it,
-//! readable by the minion alone, gets owner and mode, is synced, and then takes its name. Owner and
-//! mode are set through a descriptor, never through a link.
+//! **Invariants.** A file is replaced atomically. The new content goes to a temporary file in the
+//! same directory, which only the minion can read. That file gets its owner and mode, is synced,
+//! and is then renamed over the old file. Owner and mode are set through a file descriptor, never
+//! through a link.
 //!
-//! **Caveat.** A file that cannot be replaced, because it is a mount point (`/etc/hosts` in a
-//! container) or the kernel's, is written in place.
+//! **Caveat.** Some files cannot be replaced and are overwritten in place: mount points, such as
+//! `/etc/hosts` in a container, and the kernel's files in `/proc` and `/sys`.
 
 use super::{HostMut, cannot};
 use crate::FunctionError;
@@ -18,35 +19,41 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Component, Path, PathBuf};
 
-/// Where states keep backups of files, and what they know of archives.
+/// The directory in which states store file backups and information about archives.
 pub const CACHE_DIR: &str = "/var/cache/saltern-minion";
 
-/// Bytes of an extended attribute, and of the list of their names, in Linux.
+/// Linux's maximum size, in bytes, of an extended attribute's value and of the list of attribute
+/// names.
 const XATTR_BYTES_MAX: usize = 64 * 1024;
 
-/// Owner and mode of a file. `None` leaves it as it is, or as a new file gets it.
+/// The owner, group and mode to give a file. A field that is `None` stays unchanged, or gets the
+/// default for a new file.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Permissions {
-    /// The owner.
+    /// The owner's UID.
     pub uid: Option<u32>,
-    /// The group.
+    /// The group's GID.
     pub gid: Option<u32>,
     /// The permission, set-id and sticky bits.
     pub mode: Option<u32>,
 }
 
 impl Permissions {
-    /// Those that a file has.
-    pub fn of(found: &fs::Metadata) -> Self {
-        Self { uid: Some(found.uid()), gid: Some(found.gid()), mode: Some(found.mode() & 0o7777) }
+    /// Returns the owner, group and mode in a file's metadata.
+    pub fn of(metadata: &fs::Metadata) -> Self {
+        Self {
+            uid: Some(metadata.uid()),
+            gid: Some(metadata.gid()),
+            mode: Some(metadata.mode() & 0o7777),
+        }
     }
 
-    /// A mode, for any owner.
+    /// Returns permissions that set only the mode.
     pub fn mode(mode: u32) -> Self {
         Self { mode: Some(mode), ..Self::default() }
     }
 
-    /// These, with `other` for what they leave open.
+    /// Fills each unset field from `other`.
     pub fn or(self, other: Self) -> Self {
         Self {
             uid: self.uid.or(other.uid),
@@ -55,7 +62,7 @@ impl Permissions {
         }
     }
 
-    /// The minion's user and group.
+    /// Returns permissions with the minion's effective user and group, and no mode.
     pub fn own() -> Self {
         Self {
             uid: Some(rustix::process::geteuid().as_raw()),
@@ -64,40 +71,50 @@ impl Permissions {
         }
     }
 
-    /// These for the successor or copy of a file that had `old`. As with chown(2), set-id bits do
-    /// not pass to another owner.
+    /// Returns the permissions for a replacement or copy of a file that had `old`. Unset fields are
+    /// filled from `old`.
+    ///
+    /// As with chown(2), the set-id bits of `old` are not inherited if the owner or group changes.
     pub fn over(self, old: Self) -> Self {
         let new = self.or(old);
-        let lost = if (new.uid, new.gid) == (old.uid, old.gid) {
+        let dropped_bits = if (new.uid, new.gid) == (old.uid, old.gid) {
             Mode::empty()
         } else {
             Mode::SUID | Mode::SGID
         };
-        self.or(Self { mode: old.mode.map(|mode| mode & !lost.bits()), ..old })
+        self.or(Self { mode: old.mode.map(|mode| mode & !dropped_bits.bits()), ..old })
     }
 
-    /// The owner comes first, because a change of owner takes the set-id bits away.
+    /// Sets the owner, group and mode of `file`. A symbolic link only gets the owner and group.
+    ///
+    /// The owner is set first, because changing it clears the set-id bits.
+    ///
+    /// Fails if the operating system rejects a change.
     pub fn apply(self, file: &File) -> io::Result<()> {
-        let found = file.metadata()?;
-        let uid = self.uid.filter(|uid| *uid != found.uid()).map(Uid::from_raw);
-        let gid = self.gid.filter(|gid| *gid != found.gid()).map(Gid::from_raw);
+        let metadata = file.metadata()?;
+        let uid = self.uid.filter(|uid| *uid != metadata.uid()).map(Uid::from_raw);
+        let gid = self.gid.filter(|gid| *gid != metadata.gid()).map(Gid::from_raw);
         if uid.is_some() || gid.is_some() {
             rustix::fs::chownat(file, "", uid, gid, AtFlags::EMPTY_PATH)?;
         }
-        let Some(mode) = self.mode.filter(|_| !found.is_symlink()).map(fs::Permissions::from_mode)
+
+        let Some(mode) =
+            self.mode.filter(|_| !metadata.is_symlink()).map(fs::Permissions::from_mode)
         else {
             return Ok(());
         };
 
-        // fchmod(2) refuses a descriptor that only names its file.
+        // fchmod(2) rejects an `O_PATH` descriptor, so fall back to its path in `/proc`.
         file.set_permissions(mode.clone())
             .or_else(|_| fs::set_permissions(format!("/proc/self/fd/{}", file.as_raw_fd()), mode))
     }
 }
 
 impl HostMut {
-    /// Replaces the content of the file that `path` leads to. It keeps its owner and mode; a new
-    /// one gets `mode_if_new`.
+    /// Atomically replaces the content of the file that `path` leads to, following symbolic links.
+    /// An existing file retains its owner and mode, and a new file gets `mode_if_new`.
+    ///
+    /// Fails if the path has an unsafe link, or for the same reasons as [`HostMut::replace`].
     pub fn write(
         &self,
         path: impl AsRef<Path>,
@@ -112,47 +129,61 @@ impl HostMut {
         )
     }
 
-    /// Removes a file, a link, or a directory with all that is in it, if it is there.
+    /// Removes a file, a link, or a directory with all its content. Does nothing if `path` does not
+    /// exist.
+    ///
+    /// Fails if `path` is the root directory or cannot be removed.
     pub fn remove(&self, path: impl AsRef<Path>) -> Result<(), FunctionError> {
-        // With a slash at its end, a link to a directory would count as the directory.
+        // Strip a trailing slash, which would make a link to a directory count as the directory.
         let path: PathBuf = path.as_ref().components().collect();
         match self.symlink_metadata(&path)? {
             None => Ok(()),
-            Some(found) if found.is_dir() && self.resolve(&path) == Path::new("/") => {
+            Some(metadata) if metadata.is_dir() && self.resolve(&path) == Path::new("/") => {
                 Err(cannot("remove", path)("it is the root directory"))
             }
             Some(_) => self.at("remove", &path, Place::remove_all),
         }
     }
 
-    /// Makes a directory and those above it.
+    /// Creates a directory and any missing parents.
+    ///
+    /// Fails if the path has an unsafe link or a directory cannot be created.
     pub fn create_dirs(&self, path: impl AsRef<Path>) -> Result<(), FunctionError> {
         self.create_dirs_with(path.as_ref(), Permissions::default())
     }
 
-    /// The same, with `permissions` for each directory that is made.
+    /// Creates a directory and any missing parents, and applies `permissions` to each new
+    /// directory.
+    ///
+    /// Fails if the path has an unsafe link, or if a directory cannot be created or given the
+    /// permissions.
     pub fn create_dirs_with(
         &self,
         path: &Path,
         permissions: Permissions,
     ) -> Result<(), FunctionError> {
-        // `is_dir` would take a refused link for the directory.
+        // Reject unsafe links first, because `is_dir` would accept one as the directory.
         self.follow(path)?;
 
         let missing: Vec<&Path> = path.ancestors().take_while(|dir| !self.is_dir(dir)).collect();
         for dir in missing.into_iter().rev().filter(|dir| !self.is_dir(dir)) {
-            self.at("make the directory", dir, |place| {
-                place.create_directory()?;
-                let made = place.open(OFlags::PATH | OFlags::DIRECTORY)?;
-                let inherited = made.metadata()?.mode() & Mode::SGID.bits();
-                permissions.or(Permissions::mode(0o777 & !self.umask() | inherited)).apply(&made)
+            self.at("make the directory", dir, |location| {
+                location.create_directory()?;
+                let created = location.open(OFlags::PATH | OFlags::DIRECTORY)?;
+
+                // By default, apply the umask and retain a set-gid bit inherited from the parent.
+                let inherited = created.metadata()?.mode() & Mode::SGID.bits();
+                permissions.or(Permissions::mode(0o777 & !self.umask() | inherited)).apply(&created)
             })?;
         }
         Ok(())
     }
 
-    /// Puts a file with `content` at `path`, also in the place of a link. What `permissions` leave
-    /// open stays as it was.
+    /// Atomically puts a file with `content` at `path`. A symbolic link at `path` is replaced
+    /// rather than followed. Fields that `permissions` leaves unset are taken from the old file.
+    ///
+    /// Fails if `path` exists and is neither a regular file nor a link, or if the file cannot be
+    /// written.
     pub fn replace(
         &self,
         path: &Path,
@@ -166,79 +197,105 @@ impl HostMut {
 
         let permissions = permissions
             .over(old.as_ref().map_or(Permissions::mode(0o666 & !self.umask()), Permissions::of));
-        self.at("write", path, |place| {
+        self.at("write", path, |location| {
+            // The kernel's files cannot be replaced, only overwritten.
             if self.root() == Path::new("/")
-                && ["/proc", "/sys"].iter().any(|kernels| place.path().starts_with(kernels))
+                && ["/proc", "/sys"]
+                    .iter()
+                    .any(|kernel_dir| location.path().starts_with(kernel_dir))
             {
-                return overwrite(place, content, Permissions::default());
+                return overwrite(location, content, Permissions::default());
             }
 
-            let successor = successor(place)?;
+            let successor = successor(location)?;
             let mut file = successor.place.open(OFlags::RDWR | OFlags::CREATE | OFlags::EXCL)?;
 
-            // Tells it from what a killed run left. Some file systems have no locks.
+            // The lock distinguishes this temporary file from one left behind by a killed run.
+            // Ignore errors, because some file systems have no locks.
             let _ = file.try_lock();
             io::copy(content, &mut file)?;
+
+            // Set the mode last, so that the file stays private until its owner and ACL are in
+            // place.
             Permissions { mode: None, ..permissions }.apply(&file)?;
             if old.is_some() {
-                copy_attributes(place, &file);
+                copy_attributes(location, &file);
             }
 
             permissions.apply(&file)?;
             file.sync_all()?;
 
-            match successor.persist(place) {
-                Err(refused) if refused.kind() == ErrorKind::ResourceBusy => {
+            // Renaming fails with EBUSY if the destination is a mount point. Overwrite it instead.
+            match successor.persist(location) {
+                Err(error) if error.kind() == ErrorKind::ResourceBusy => {
                     file.rewind()?;
-                    overwrite(place, &mut file, permissions)
+                    overwrite(location, &mut file, permissions)
                 }
                 other => other,
             }
         })
     }
 
-    /// Puts a symbolic link at `path`, in one step also where a file or another link is.
+    /// Creates a symbolic link to `target` at `path`. An existing file or link is replaced
+    /// atomically.
+    ///
+    /// Fails if the link cannot be created.
     pub fn symlink(&self, path: &Path, target: &Path) -> Result<(), FunctionError> {
-        self.at("make the link", path, |place| {
-            let successor = successor(place)?;
+        self.at("make the link", path, |location| {
+            let successor = successor(location)?;
             successor.place.create_symlink(target)?;
-            successor.persist(place)
+            successor.persist(location)
         })
     }
 
-    /// Sets owner and mode of what is at `path`. A link gets the owner itself, and has no mode.
+    /// Sets the owner and mode of `path`. A symbolic link is not followed: it gets the owner
+    /// itself, and has no mode.
+    ///
+    /// Fails if `path` does not exist, has an unsafe link, or cannot be changed.
     pub fn set_permissions(
         &self,
         path: &Path,
         permissions: Permissions,
     ) -> Result<(), FunctionError> {
-        self.at("set owner and mode of", path, |place| permissions.apply(&place.handle()?))
+        self.at("set owner and mode of", path, |location| permissions.apply(&location.handle()?))
     }
 
-    /// The same for a path that a walk through `dir` found.
+    /// Sets the owner and mode of `path`, which was found by walking `dir`. No link between `dir`
+    /// and `path` is followed, and a file that has since disappeared is skipped.
+    ///
+    /// Fails if `path` is not inside `dir` or cannot be changed.
     pub fn set_permissions_below(
         &self,
         dir: &Path,
         path: &Path,
         permissions: Permissions,
     ) -> Result<(), FunctionError> {
-        self.below("set owner and mode of", dir, path, |place| permissions.apply(&place.handle()?))
+        self.below("set owner and mode of", dir, path, |location| {
+            permissions.apply(&location.handle()?)
+        })
     }
 
-    /// Removes what a walk through `dir` found.
+    /// Recursively removes `path`, which was found by walking `dir`. No link between `dir` and
+    /// `path` is followed, and a file that has since disappeared is skipped.
+    ///
+    /// Fails if `path` is not inside `dir` or cannot be removed.
     pub fn remove_below(&self, dir: &Path, path: &Path) -> Result<(), FunctionError> {
         self.below("remove", dir, path, Place::remove_all)
     }
 
-    /// Makes a directory within [`CACHE_DIR`] that only the minion can enter.
+    /// Creates `dir`, a directory within [`CACHE_DIR`], so that only the minion can enter it.
+    ///
+    /// Fails if a directory cannot be created.
     pub fn create_cache_dir(&self, dir: &Path) -> Result<(), FunctionError> {
         self.create_dirs(CACHE_DIR)?;
         self.create_dirs_with(dir, Permissions::mode(0o700))
     }
 
-    /// Does `work` on `path`, reached from `dir` without following a link. The directory's owner
-    /// may have put one on the way since the walk, to steer root to `/etc`. What is no longer there
-    /// is passed over.
+    /// Runs `work` on `path`, which is reached from `dir` without following any symbolic link. Does
+    /// nothing if `path` no longer exists. Errors read `Cannot VERB PATH: …`.
+    ///
+    /// Links are not followed because the owner of `dir` may have added one since the directory was
+    /// walked, in order to redirect root to a directory such as `/etc`.
     fn below<'a>(
         &'a self,
         verb: &str,
@@ -246,26 +303,29 @@ impl HostMut {
         path: &Path,
         work: impl FnOnce(&Place<'a>) -> io::Result<()>,
     ) -> Result<(), FunctionError> {
-        let reach = || {
-            let way = path.strip_prefix(dir).map_err(io::Error::other)?;
+        let locate_and_run = || {
+            let relative = path.strip_prefix(dir).map_err(io::Error::other)?;
             let last = if path == dir { LastLink::Keep } else { LastLink::Follow };
-            let mut place = self.resolver().locate(dir, last)?;
-            for component in way.components() {
+            let mut location = self.resolver().locate(dir, last)?;
+            for component in relative.components() {
                 let Component::Normal(name) = component else {
                     return Err(io::Error::other(format!(
                         "it may lie outside of {}",
                         dir.display()
                     )));
                 };
-                place = place.child(name)?;
+                location = location.child(name)?;
             }
-            work(&place)
+            work(&location)
         };
-        self.change(|| present(reach()).map(drop).map_err(cannot(verb, path)))
+        self.change(|| present(locate_and_run()).map(drop).map_err(cannot(verb, path)))
     }
 
-    /// Does `work` at the place of `path`, where a link at the end is not followed. A failure reads
-    /// `Cannot VERB PATH`.
+    /// Resolves `path` and runs `work` on it as a change to the host. A symbolic link in the last
+    /// component is not followed.
+    ///
+    /// Fails if the run was stopped. Also fails, with `Cannot VERB PATH: …`, if the path cannot be
+    /// resolved or `work` fails.
     pub fn at<'a, T>(
         &'a self,
         verb: &str,
@@ -273,51 +333,58 @@ impl HostMut {
         work: impl FnOnce(&Place<'a>) -> io::Result<T>,
     ) -> Result<T, FunctionError> {
         self.change(|| {
-            let place = self.resolver().locate(path, LastLink::Keep);
-            place.and_then(|place| work(&place)).map_err(cannot(verb, path))
+            let location = self.resolver().locate(path, LastLink::Keep);
+            location.and_then(|location| work(&location)).map_err(cannot(verb, path))
         })
     }
 }
 
-/// A free name beside `place`, which `run-parts`, `sudo` and `*.conf` pass over. What a killed run
-/// left of its own is removed.
-fn successor<'a>(place: &Place<'a>) -> io::Result<TemporaryName<'a>> {
-    let name = blake3::hash(place.path().file_name().unwrap_or_default().as_bytes()).to_hex();
-    let successor = place.sibling(format!(".saltern-{:.16}~", name.as_str()));
-    let left = successor.open(OFlags::RDONLY);
-    let is_in_use =
-        left.is_ok_and(|left| matches!(left.try_lock_shared(), Err(fs::TryLockError::WouldBlock)));
+/// Returns an unused temporary name next to `location`, for the file that will replace it.
+///
+/// The name starts with a dot and ends with `~`, so `run-parts`, `sudo` and `*.conf` globs ignore
+/// it. It is derived from the file's name, which lets this function find and remove a temporary
+/// file left by a killed run.
+fn successor<'a>(location: &Place<'a>) -> io::Result<TemporaryName<'a>> {
+    let name = blake3::hash(location.path().file_name().unwrap_or_default().as_bytes()).to_hex();
+    let successor = location.sibling(format!(".saltern-{:.16}~", name.as_str()));
+    let leftover = successor.open(OFlags::RDONLY);
+    let is_in_use = leftover.is_ok_and(|leftover| {
+        matches!(leftover.try_lock_shared(), Err(fs::TryLockError::WouldBlock))
+    });
     if is_in_use || present(successor.remove_file()).is_err() {
-        // Another job writes the same file, or a user has taken the name.
-        return Ok(TemporaryName::new(place.sibling(TemporaryName::random("~")?)));
+        // Another job is writing the same file, or a user has taken the name. Use a random name.
+        return Ok(TemporaryName::new(location.sibling(TemporaryName::random("~")?)));
     }
     Ok(TemporaryName::new(successor))
 }
 
+/// Overwrites the existing file at `location` in place, which is not atomic.
 fn overwrite(
-    place: &Place<'_>,
+    location: &Place<'_>,
     content: &mut dyn Read,
     permissions: Permissions,
 ) -> io::Result<()> {
-    let mut file = place.open(OFlags::WRONLY)?;
+    let mut file = location.open(OFlags::WRONLY)?;
     file.set_len(0)?;
     permissions.apply(&file)?;
     io::copy(content, &mut file).map(drop)
 }
 
-/// Hands ACLs, the SELinux label and users' attributes on, where the file system has them.
-/// Capabilities end with the content.
+/// Copies ACLs, the SELinux label and `user.*` extended attributes from `old` to `new`, ignoring
+/// errors. File capabilities are not copied, because they apply only to the old content.
 fn copy_attributes(old: &Place<'_>, new: &File) {
-    // What the directory's default ACL gave it, the old file may not have had.
+    // Remove the ACL that the new file inherited from its directory. The old file may not have had
+    // one.
     let _ = rustix::fs::fremovexattr(new, "system.posix_acl_access");
     let Ok(old) = old.open(OFlags::RDONLY) else { return };
+
     let mut names = vec![0u8; XATTR_BYTES_MAX];
     let mut value = vec![0u8; XATTR_BYTES_MAX];
     let len = rustix::fs::flistxattr(&old, &mut names[..]).unwrap_or(0);
-    let is_kept = |name: &&[u8]| {
+    let should_copy = |name: &&[u8]| {
         name.starts_with(b"user.") || name.starts_with(b"system.") || *name == b"security.selinux"
     };
-    for name in names[..len].split(|byte| *byte == 0).filter(is_kept) {
+    for name in names[..len].split(|byte| *byte == 0).filter(should_copy) {
         if let Ok(len) = rustix::fs::fgetxattr(&old, name, &mut value[..]) {
             let _ = rustix::fs::fsetxattr(new, name, &value[..len], XattrFlags::empty());
         }

@@ -1,19 +1,19 @@
 //! Resolves every path that a function or state uses, so that a local user cannot redirect the
 //! minion with a link.
 //!
-//! The kernel is never asked to follow a symbolic link that a user could have made. A [`Resolver`]
-//! opens one name at a time, relative to the descriptor of its directory, and applies one rule to
-//! each link:
+//! The kernel is never left to follow a symbolic link that a user could have created. Instead, a
+//! [`Resolver`] opens one component at a time, relative to the descriptor of its directory, and
+//! applies the *link rule* to each link:
 //!
 //! > A link that another user controls is followed only to something that this user owns.
 //!
 //! A user controls a link if the user owns it, or owns its directory and so can rename it. "Another
-//! user" excludes root and the minion's own user. If the target does not exist, the last directory
-//! that does exist takes its place.
+//! user" excludes root and the minion's own user. If the target does not exist, the rule is applied
+//! to the last directory that does exist. A link that breaks the rule is called unsafe.
 //!
-//! The result is a [`Place`]: an open directory and a name in it. Its operations never follow a
-//! link, so renaming something after the check cannot redirect them. ADR 52 has the reasons and the
-//! limits.
+//! The result is a [`ResolvedPath`]: an open directory and a name in it. Its operations never
+//! follow a link, so renaming something after the check cannot redirect them. ADR 52 gives the
+//! reasons and the limits.
 
 mod place;
 mod temporary;
@@ -33,50 +33,53 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Component, Path, PathBuf};
 use walk::Walk;
 
-/// Opens a descriptor that only identifies a file, a directory or a link. It needs no permission on
-/// the file and never blocks.
+/// The flags for opening a descriptor that only identifies a file, directory or link. Such an open
+/// needs no permission on the file and never blocks.
 const HANDLE: OFlags = OFlags::PATH.union(OFlags::NOFOLLOW).union(OFlags::CLOEXEC);
 
 /// The mode bits that let a group or all users write. An ACL that lets a user write also sets the
 /// group's bit.
 const WRITABLE_BY_OTHERS: u32 = 0o022;
 
-/// What to do if the last name of a path is a symbolic link.
+/// The treatment of a symbolic link in the last component of a path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LastLink {
-    /// Go on to its target, if the rule allows that.
+    /// Follow the link to its target, provided that the link is safe.
     Follow,
     /// Stop at the link itself.
     Keep,
 }
 
-/// Resolves paths below one root directory. Relative paths start there too, and neither links nor
-/// `..` lead above it.
+/// A path resolver that rejects unsafe symbolic links. It only follows a link that another user
+/// controls if that user also owns the target.
 ///
-/// Every method fails with an [`UnsafePathError`] inside its [`io::Error`] if a link breaks the
-/// rule of this module.
+/// All paths, including relative ones, start at one root directory. Neither links nor `..` can lead
+/// above it.
+///
+/// For an unsafe link, every method fails with an [`UnsafePathError`] inside an [`io::Error`].
 #[derive(Debug, Clone, Copy)]
 pub struct Resolver<'a> {
     root: &'a Path,
+    /// A UID that is trusted in addition to root and the minion's own user.
     also_trusted: Option<u32>,
 }
 
-/// The error for a path that another user could abuse. The message says which part of the path, and
-/// what to do.
+/// The error for a path that another user could abuse. The message names the unsafe part of the
+/// path and suggests a fix.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct UnsafePathError(String);
 
-/// A path that was resolved for a program, with what decides how the program may be given it.
+/// A resolved path that will be passed to a program, and whether it is safe to pass by name.
 pub(crate) struct Examined<'a> {
-    /// `None` if the directory of the last name does not exist.
+    /// The resolved path, or `None` if its parent directory does not exist.
     pub(crate) place: Option<Place<'a>>,
     /// Whether another user could make the same path lead elsewhere before the program opens it.
     pub(crate) can_be_redirected: bool,
 }
 
 impl UnsafePathError {
-    /// Returns whether `error` is a refusal rather than an error of the system.
+    /// Returns whether `error` wraps an `UnsafePathError`, as opposed to an operating system error.
     pub fn caused(error: &io::Error) -> bool {
         error.get_ref().is_some_and(|cause| cause.is::<Self>())
     }
@@ -87,40 +90,43 @@ impl UnsafePathError {
 }
 
 impl<'a> Resolver<'a> {
-    /// Creates a resolver for which `root` stands for `/`.
+    /// Creates a resolver that treats `root` as `/`.
     pub fn below(root: &'a Path) -> Self {
         Self { root, also_trusted: None }
     }
 
-    /// Creates a resolver that sees paths as the programs of this machine do.
+    /// Creates a resolver for the real root directory, as the programs of this machine see it.
     pub fn machine() -> Self {
         Self::below(Path::new("/"))
     }
 
-    /// Also trusts the user `uid`. This is for paths that a program opens with no more than that
-    /// user's permissions.
+    /// Returns a resolver that also trusts the links of user `uid`. Use this for paths that a
+    /// program opens with no more than that user's permissions.
     pub(crate) fn trusting(self, uid: Option<u32>) -> Self {
         Self { also_trusted: uid, ..self }
     }
 
-    /// Returns the directory and the name at which `path` ends. The name need not exist.
+    /// Resolves `path` to its open parent directory and its last component, which need not exist.
     ///
-    /// Fails with [`ErrorKind::NotFound`] or [`ErrorKind::NotADirectory`] if there is no such
-    /// directory.
+    /// Fails with [`ErrorKind::NotFound`] or [`ErrorKind::NotADirectory`] if the parent directory
+    /// does not exist, and with an [`UnsafePathError`] if a link is unsafe.
     pub fn locate(self, path: &Path, last: LastLink) -> io::Result<Place<'a>> {
+        // Fast path: if the path contains no link to follow, one system call opens its directory.
         if let Some((parent, name)) = path.parent().zip(path.file_name())
             && let Some(directory) = self.open_without_links(parent, OFlags::DIRECTORY)
         {
-            let place = Place::new(self, directory?, name.into(), absolute(path));
-            if last == LastLink::Keep || place.holds_no_link() {
-                return Ok(place);
+            let location = Place::new(self, directory?, name.into(), absolute(path));
+            if last == LastLink::Keep || location.holds_no_link() {
+                return Ok(location);
             }
         }
+
         Walk::along(self, path, last)?.into_place()
     }
 
-    /// Returns an `O_PATH` descriptor of what is at `path`, which is good for `fstat` and
-    /// `fstatfs`.
+    /// Returns an `O_PATH` descriptor of the file at `path`, suitable for `fstat` and `fstatfs`.
+    ///
+    /// Fails if the file does not exist or cannot be reached, or if a link is unsafe.
     pub fn handle(self, path: &Path, last: LastLink) -> io::Result<File> {
         let flags = match last {
             LastLink::Follow => OFlags::empty(),
@@ -130,8 +136,10 @@ impl<'a> Resolver<'a> {
             .unwrap_or_else(|| Walk::along(self, path, last)?.into_handle())
     }
 
-    /// Returns the absolute path to which `path` leads, without links, `.` and `..`. Names that do
-    /// not exist are kept.
+    /// Returns the absolute path that `path` leads to, without links, `.` and `..`. Components that
+    /// do not exist are left as they are.
+    ///
+    /// Fails if a component cannot be accessed or a link is unsafe.
     pub fn follow(self, path: &Path) -> io::Result<PathBuf> {
         if self.open_without_links(path, OFlags::empty()).is_some() {
             return Ok(absolute(path));
@@ -139,8 +147,8 @@ impl<'a> Resolver<'a> {
         Ok(Walk::along(self, path, LastLink::Follow)?.path())
     }
 
-    /// Does the same as [`Resolver::follow`], but follows the links of all users. The result is for
-    /// comparing and showing only.
+    /// Returns the absolute path that `path` leads to, following even unsafe links. Only compare or
+    /// display the result.
     pub(crate) fn follow_unchecked(self, path: &Path) -> PathBuf {
         if self.open_without_links(path, OFlags::empty()).is_some() {
             return absolute(path);
@@ -148,8 +156,10 @@ impl<'a> Resolver<'a> {
         Walk::unchecked(self, path).map_or_else(|_| absolute(path), |walk| walk.path())
     }
 
-    /// Applies the rule to `path` and to every link in the tree below it, for a program that
-    /// follows them all.
+    /// Checks that `path` and every symbolic link in the tree below it are safe. Use this before
+    /// running a program that follows all of them.
+    ///
+    /// Fails with an [`UnsafePathError`] at the first unsafe link.
     pub(crate) fn check_tree(self, path: &Path) -> io::Result<()> {
         let mut pending = vec![self.follow(path)?];
         let mut visited = BTreeSet::new();
@@ -159,8 +169,9 @@ impl<'a> Resolver<'a> {
                 continue;
             }
 
-            let names =
-                present(self.locate(&directory, LastLink::Follow).and_then(|place| place.list()))?;
+            let names = present(
+                self.locate(&directory, LastLink::Follow).and_then(|location| location.list()),
+            )?;
             for name in names.unwrap_or_default() {
                 pending.push(self.follow(&directory.join(name))?);
             }
@@ -169,19 +180,20 @@ impl<'a> Resolver<'a> {
         Ok(())
     }
 
-    /// Resolves `path`, and finds out whether another user could redirect it.
+    /// Resolves `path`, and determines whether another user could redirect it.
     pub(crate) fn examine(self, path: &Path, last: LastLink) -> io::Result<Examined<'a>> {
         let walk = Walk::along(self, path, last)?;
         let can_be_redirected = walk.can_be_redirected();
         Ok(Examined { place: present(walk.into_place())?, can_be_redirected })
     }
 
-    /// Fails with an [`UnsafePathError`] that ends in `remedy` if another user can change, replace
-    /// or create what is at `path`.
+    /// Checks that no other user can change, replace or create the file at `path`.
     ///
     /// A sticky directory such as `/tmp` passes, because other users cannot touch the files that
-    /// the minion creates in it. A minion that is not root only applies the rule for links: its
-    /// directories are often shared with a group on purpose.
+    /// the minion creates in it. A minion that is not root only checks for unsafe links, because
+    /// its directories are often shared with a group on purpose.
+    ///
+    /// Fails with an [`UnsafePathError`] whose message ends in `remedy`.
     pub(crate) fn require_private(self, path: &Path, remedy: &str) -> io::Result<()> {
         let walk = Walk::along(self, path, LastLink::Follow)?;
         match walk.exposure().filter(|_| rustix::process::geteuid().is_root()) {
@@ -206,8 +218,8 @@ impl<'a> Resolver<'a> {
         let flags = flags | OFlags::PATH | OFlags::CLOEXEC;
         match rustix::fs::openat2(CWD, &real, flags, Mode::empty(), ResolveFlags::NO_SYMLINKS) {
             Ok(handle) => Some(Ok(handle.into())),
-            // The lookup ended before it met a link. The last two come from a mount whose server is
-            // gone.
+            // The lookup failed before it met a link, so a walk would fail in the same way. `STALE`
+            // and `NOTCONN` come from a mount whose server is gone.
             Err(error @ (Errno::NOENT | Errno::NOTDIR | Errno::STALE | Errno::NOTCONN)) => {
                 Some(Err(error.into()))
             }
@@ -215,11 +227,12 @@ impl<'a> Resolver<'a> {
         }
     }
 
+    /// Returns whether `uid` is root, the minion's own user, or the additionally trusted user.
     fn trusts(self, uid: u32) -> bool {
         uid == 0 || Some(uid) == self.also_trusted || uid == rustix::process::geteuid().as_raw()
     }
 
-    /// Returns whether the kernel keeps users from making hard links to files that they cannot
+    /// Returns whether the kernel prevents users from creating hard links to files that they cannot
     /// write.
     fn protects_hard_links(self) -> bool {
         fs::read(self.root.join("proc/sys/fs/protected_hardlinks"))
@@ -236,7 +249,7 @@ impl<'a> Resolver<'a> {
     }
 }
 
-/// Turns the errors for "there is no such file" into `None`.
+/// Converts the errors that mean "no such file" to `None`.
 pub(crate) fn present<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
         Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
@@ -252,6 +265,7 @@ fn names(path: &Path) -> impl Iterator<Item = Component<'_>> {
         .filter(|component| !matches!(component, Component::RootDir | Component::CurDir))
 }
 
+/// Returns `path` as an absolute path without `.` components. Does not access the file system.
 fn absolute(path: &Path) -> PathBuf {
     std::iter::once(Component::RootDir).chain(names(path)).collect()
 }

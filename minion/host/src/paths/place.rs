@@ -1,4 +1,4 @@
-//! A name in an open directory, and the operations on it. None of them follows a symbolic link.
+//! A resolved path and the file operations on it. No operation follows a symbolic link.
 
 use super::{HANDLE, Resolver, UnsafePathError, is_writable_by_others};
 use rustix::fs::{AtFlags, Dir, Mode, OFlags, Timestamps, openat, unlinkat};
@@ -12,7 +12,11 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// Where a path ends: an open directory, and a name in it that need not exist.
+/// A path that has been resolved to an open directory and a name in that directory. The name need
+/// not exist.
+///
+/// Operations go through the directory's descriptor and never follow a symbolic link, so another
+/// user cannot redirect them.
 #[derive(Debug, Clone)]
 pub struct Place<'a> {
     resolver: Resolver<'a>,
@@ -31,36 +35,44 @@ impl<'a> Place<'a> {
         Self { resolver, directory: Arc::new(directory), name, path }
     }
 
-    /// Returns the absolute path of this place at the time it was resolved, without links.
+    /// Returns the absolute path, without links, as it was at the time of resolution.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Returns the place of `name` in the same directory.
+    /// Returns the path of `name` in the same directory.
     pub fn sibling(&self, name: impl AsRef<OsStr>) -> Self {
         let name = name.as_ref();
         Self { name: name.into(), path: self.path.with_file_name(name), ..self.clone() }
     }
 
-    /// Returns the place of `name` in the directory that is at this place.
+    /// Returns the path of `name` inside the directory at this path.
+    ///
+    /// Fails if this path is not a directory. A link to a directory does not count.
     pub fn child(&self, name: &OsStr) -> io::Result<Self> {
         let directory =
             openat(&self.directory, &self.name, HANDLE | OFlags::DIRECTORY, Mode::empty())?;
         Ok(Self::new(self.resolver, directory.into(), name.into(), self.path.join(name)))
     }
 
-    /// Returns the metadata of what is at this place, which may be a link.
+    /// Returns the metadata of the file at this path, without following a symbolic link.
+    ///
+    /// Fails if the file does not exist or cannot be accessed.
     pub fn metadata(&self) -> io::Result<Metadata> {
         File::from(openat(&self.directory, &self.name, HANDLE, Mode::empty())?).metadata()
     }
 
-    /// Returns the target of the symbolic link at this place.
+    /// Returns the target of the symbolic link at this path.
+    ///
+    /// Fails if there is no symbolic link.
     pub fn read_link(&self) -> io::Result<PathBuf> {
         let target = rustix::fs::readlinkat(&self.directory, &self.name, Vec::new())?;
         Ok(OsString::from_vec(target.into_bytes()).into())
     }
 
-    /// Returns the names in the directory at this place, in no order.
+    /// Returns the names in the directory at this path, unsorted.
+    ///
+    /// Fails if this path is not a readable directory.
     pub fn list(&self) -> io::Result<Vec<OsString>> {
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
         let mut names = Vec::new();
@@ -74,11 +86,11 @@ impl<'a> Place<'a> {
         Ok(names)
     }
 
-    /// Opens the file at this place without blocking. With `O_CREAT`, a new file is readable by the
-    /// minion only.
+    /// Opens the file at this path without blocking. With `O_CREAT`, a new file is readable only by
+    /// the minion.
     ///
     /// Fails on a symbolic link, and with an [`UnsafePathError`] on a hard link that another user
-    /// could have made. `flags` must not contain `O_TRUNC`, which would take effect before that
+    /// could have created. `flags` must not contain `O_TRUNC`, which would take effect before that
     /// check.
     pub fn open(&self, flags: OFlags) -> io::Result<File> {
         let flags = flags | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::CLOEXEC;
@@ -89,23 +101,31 @@ impl<'a> Place<'a> {
         Ok(file)
     }
 
-    /// Returns an `O_PATH` descriptor of what is at this place, which may be a symbolic link.
-    /// Refuses hard links as `open` does.
+    /// Returns an `O_PATH` descriptor of the file at this path, which may be a symbolic link.
+    ///
+    /// Fails if the file does not exist, or is a hard link that another user could have created.
     pub fn handle(&self) -> io::Result<File> {
         self.open(OFlags::PATH)
     }
 
     /// Creates a directory that only the minion can enter.
+    ///
+    /// Fails if the name exists or the parent directory is not writable.
     pub fn create_directory(&self) -> io::Result<()> {
         Ok(rustix::fs::mkdirat(&self.directory, &self.name, Mode::RWXU)?)
     }
 
     /// Creates a symbolic link to `target`.
+    ///
+    /// Fails if the name exists or the parent directory is not writable.
     pub fn create_symlink(&self, target: &Path) -> io::Result<()> {
         Ok(rustix::fs::symlinkat(target, &self.directory, &self.name)?)
     }
 
-    /// Creates a hard link to what is at `source`.
+    /// Creates a hard link to the file at `source`.
+    ///
+    /// Fails if `source` is itself a hard link that another user could have created, or if
+    /// linkat(2) fails.
     pub fn create_hard_link(&self, source: &Place<'_>) -> io::Result<()> {
         source.handle()?;
         Ok(rustix::fs::linkat(
@@ -117,7 +137,9 @@ impl<'a> Place<'a> {
         )?)
     }
 
-    /// Moves what is at this place to `destination`, as rename(2) does.
+    /// Moves the file at this path to `destination`.
+    ///
+    /// Fails in the same cases as rename(2).
     pub fn rename(&self, destination: &Place<'_>) -> io::Result<()> {
         Ok(rustix::fs::renameat(
             &self.directory,
@@ -127,29 +149,38 @@ impl<'a> Place<'a> {
         )?)
     }
 
-    /// Sets the times of access and modification.
+    /// Sets the access and modification times of the file at this path.
+    ///
+    /// Fails if the file is a hard link that another user could have created, or if utimensat(2)
+    /// fails.
     pub fn set_times(&self, times: &Timestamps) -> io::Result<()> {
         self.handle()?;
         Ok(rustix::fs::utimensat(&self.directory, &self.name, times, AtFlags::SYMLINK_NOFOLLOW)?)
     }
 
-    /// Removes anything but a directory.
+    /// Removes the file or link at this path.
+    ///
+    /// Fails if it is a directory, does not exist or cannot be removed.
     pub fn remove_file(&self) -> io::Result<()> {
         Ok(unlinkat(&self.directory, &self.name, AtFlags::empty())?)
     }
 
-    /// Removes an empty directory.
+    /// Removes the empty directory at this path.
+    ///
+    /// Fails if there is no empty directory, or it cannot be removed.
     pub fn remove_directory(&self) -> io::Result<()> {
         Ok(unlinkat(&self.directory, &self.name, AtFlags::REMOVEDIR)?)
     }
 
-    /// Removes a file, a link, or a directory with all that is in it.
+    /// Removes a file, a link, or a directory with all its content.
+    ///
+    /// Fails if this path does not exist or an entry cannot be removed.
     pub fn remove_all(&self) -> io::Result<()> {
         if !self.metadata()?.is_dir() {
             return self.remove_file();
         }
 
-        // A user decides how deep a tree is, so this is a loop and not a recursion.
+        // Use an explicit stack instead of recursion, because a user controls how deep the tree is.
         let mut levels = vec![(self.clone(), self.children()?)];
         while let Some((directory, children)) = levels.last_mut() {
             let Some(child) = children.pop() else {
@@ -158,7 +189,7 @@ impl<'a> Place<'a> {
                 continue;
             };
 
-            if super::present(child.metadata())?.is_some_and(|found| found.is_dir()) {
+            if super::present(child.metadata())?.is_some_and(|metadata| metadata.is_dir()) {
                 let grandchildren = child.children()?;
                 levels.push((child, grandchildren));
             } else {
@@ -169,17 +200,17 @@ impl<'a> Place<'a> {
         Ok(())
     }
 
-    /// Returns a path to this place through the directory's descriptor, valid while this place
-    /// lives. It needs `/proc`.
+    /// Returns a path under `/proc` that reaches this file through the directory's descriptor. The
+    /// path is valid until `self` is dropped.
     ///
-    /// This is for system calls and programs that take no descriptor. They must not follow a link
-    /// at the last name.
+    /// Use this for system calls and programs that do not accept a descriptor. They must not follow
+    /// a link in the last component.
     pub fn pinned_path(&self) -> PathBuf {
         pinned_path(&self.directory).join(&self.name)
     }
 
-    /// Returns whether this place is certain to hold something other than a symbolic link, or
-    /// nothing.
+    /// Returns whether this path is certainly not a symbolic link, because it is another kind of
+    /// file or does not exist.
     pub(super) fn holds_no_link(&self) -> bool {
         matches!(
             rustix::fs::readlinkat(&self.directory, &self.name, Vec::new()),
@@ -187,24 +218,28 @@ impl<'a> Place<'a> {
         )
     }
 
+    /// Returns the resolved path of each entry of the directory at this path.
     fn children(&self) -> io::Result<Vec<Self>> {
         let inside = self.child(OsStr::new("."))?;
         let child = |name: OsString| Self { path: self.path.join(&name), name, ..inside.clone() };
         Ok(inside.list()?.into_iter().map(child).collect())
     }
 
-    /// Refuses `file` if another user could have linked it into this directory without having
-    /// access to it.
+    /// Fails if `file` may be a hard link that another user created in this directory without
+    /// having access to the file.
     ///
-    /// A hard link does not record who made it. With `fs.protected_hardlinks`, the kernel has
-    /// already applied a rule of its own.
+    /// A hard link does not record who created it, so the check relies on the directory's owner and
+    /// mode. With `fs.protected_hardlinks`, the kernel has already prevented such links.
     fn check_hard_links(&self, file: &File) -> io::Result<()> {
+        // No untrusted user can create a link in a private directory of a trusted user.
         let directory = self.directory.metadata()?;
         let is_shared = is_writable_by_others(&directory);
         if !is_shared && self.resolver.trusts(directory.uid()) {
             return Ok(());
         }
 
+        // Directories have no hard links, and a user may link their own files in their own
+        // directory.
         let opened = file.metadata()?;
         if opened.is_dir()
             || (!is_shared && opened.uid() == directory.uid())
@@ -213,8 +248,8 @@ impl<'a> Place<'a> {
             return Ok(());
         }
 
-        // The name is looked up again, because the user could have removed the link to lower the
-        // count.
+        // Accept a file with a single link. Look the name up again for that, because the user could
+        // have removed the link after the open to lower the count.
         let named = self.metadata()?;
         if named.nlink() == 1 && (named.dev(), named.ino()) == (opened.dev(), opened.ino()) {
             return Ok(());
@@ -229,8 +264,8 @@ impl<'a> Place<'a> {
     }
 }
 
-/// Returns the path in `/proc` by which this process, and a program that runs as the same user,
-/// reaches `file`.
+/// Returns the path under `/proc` through which this process, or a program running as the same
+/// user, can reach the open `file`.
 pub(crate) fn pinned_path(file: impl AsFd) -> PathBuf {
     format!("/proc/{}/fd/{}", std::process::id(), file.as_fd().as_raw_fd()).into()
 }

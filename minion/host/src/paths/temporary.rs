@@ -1,5 +1,5 @@
-//! Temporary files in a directory that a job names. They are created and removed through the
-//! directory's descriptor.
+//! Temporary files in a directory chosen by a job. They are created and removed through the
+//! directory's descriptor, so that links cannot redirect them.
 
 use super::{LastLink, Place, Resolver, is_writable_by_others};
 use rustix::fs::OFlags;
@@ -9,29 +9,33 @@ use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-/// A place whose file or empty directory is removed when this is dropped.
+/// A guard that removes the file or empty directory at a path when it is dropped.
 #[derive(Debug)]
 pub(crate) struct TemporaryName<'a> {
     pub(crate) place: Place<'a>,
+    /// Whether removal on drop has been disabled.
     is_kept: bool,
 }
 
-/// A file that a program will open by name, and that no other user can replace until then. It is
-/// removed when this is dropped.
+/// A temporary file that a program will open by name, and that no other user can replace in the
+/// meantime. The file is removed on drop.
 #[derive(Debug)]
 pub struct TemporaryFile {
     name: TemporaryName<'static>,
-    /// Declared after `name`, so that it is empty when it is dropped.
+    /// The directory that was created just for this file, if any. It is declared after `name`, so
+    /// that it is empty by the time it is dropped.
     own_directory: Option<TemporaryName<'static>>,
 }
 
 impl<'a> TemporaryName<'a> {
-    pub(crate) fn new(place: Place<'a>) -> Self {
-        Self { place, is_kept: false }
+    pub(crate) fn new(location: Place<'a>) -> Self {
+        Self { place: location, is_kept: false }
     }
 
-    /// Returns a name that begins with `.saltern-`, ends with `suffix`, and cannot be guessed.
+    /// Returns an unguessable name that begins with `.saltern-` and ends with `suffix`. Fails if
+    /// `suffix` contains a slash.
     pub(crate) fn random(suffix: &str) -> io::Result<OsString> {
+        // Only use `tempfile` to generate the name. The closure creates no file.
         let mut builder = tempfile::Builder::new();
         let (_, path) = builder
             .prefix(".saltern-")
@@ -45,7 +49,7 @@ impl<'a> TemporaryName<'a> {
         }
     }
 
-    /// Moves the file to `destination`, where it stays.
+    /// Renames the file to `destination` and disables its removal.
     pub(crate) fn persist(mut self, destination: &Place<'_>) -> io::Result<()> {
         self.place.rename(destination)?;
         self.is_kept = true;
@@ -62,12 +66,15 @@ impl Drop for TemporaryName<'_> {
 }
 
 impl TemporaryFile {
-    /// Creates an empty file in `directory`, a path of this machine, and returns it with a
-    /// descriptor for writing.
+    /// Creates an empty temporary file in `directory`, a real path on this machine. Returns its
+    /// guard and a descriptor for writing.
     ///
-    /// `reader` is the user of the program, and `owner` the user to whom the caller will give the
-    /// file. `None` is the minion's user. Fails with an [`UnsafePathError`](super::Refusal) if the
-    /// minion is root and any other user can write to the directory or to one above it.
+    /// `reader` is the UID of the program that will open the file, and `owner` is the UID to which
+    /// the caller will give the file. `None` means the minion's user.
+    ///
+    /// Fails with an [`UnsafePathError`](super::UnsafePathError) if the minion is root and any
+    /// other user can write to the directory or one of its parents. Also fails if the file cannot
+    /// be created.
     pub fn create(
         directory: &Path,
         suffix: &str,
@@ -79,7 +86,8 @@ impl TemporaryFile {
             .require_private(directory, "Choose another directory, or set runas to that user")?;
         let mut parent = Resolver::machine().locate(directory, LastLink::Follow)?;
 
-        // In a sticky directory, the owner of a file can replace it.
+        // In a sticky directory, the owner of a file can replace it. If that owner will be
+        // untrusted, put the file into a subdirectory that only the minion can write.
         let mut own_directory = None;
         if owner.is_some_and(|uid| !for_reader.trusts(uid))
             && is_writable_by_others(&parent.metadata()?)
@@ -90,9 +98,9 @@ impl TemporaryFile {
             parent.open(OFlags::DIRECTORY)?.set_permissions(Permissions::from_mode(0o711))?;
         }
 
-        let place = parent.child(&TemporaryName::random(suffix)?)?;
-        let file = place.open(OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL)?;
-        Ok((Self { name: TemporaryName::new(place), own_directory }, file))
+        let location = parent.child(&TemporaryName::random(suffix)?)?;
+        let file = location.open(OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL)?;
+        Ok((Self { name: TemporaryName::new(location), own_directory }, file))
     }
 
     /// Returns the absolute path of the file.
@@ -100,7 +108,7 @@ impl TemporaryFile {
         self.name.place.path()
     }
 
-    /// Leaves the file in place for good.
+    /// Disables the removal on drop, so that the file stays permanently.
     pub fn keep(mut self) {
         self.name.is_kept = true;
         if let Some(directory) = &mut self.own_directory {

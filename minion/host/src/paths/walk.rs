@@ -1,4 +1,8 @@
-//! Follows a path one name at a time through descriptors, and applies the rule for links.
+//! Resolves a path one component at a time through file descriptors, and rejects unsafe symbolic
+//! links.
+//!
+//! A *user link* is a link that an untrusted user controls. The link rule allows it only if that
+//! user owns its target.
 
 use super::{
     HANDLE, LastLink, Place, Resolver, UnsafePathError, is_sticky_directory, is_writable_by_others,
@@ -12,48 +16,51 @@ use std::os::unix::ffi::OsStringExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Component, Path, PathBuf};
 
-/// Links that are followed in one path, as in Linux.
+/// The maximum number of symbolic links followed in one path. Linux has the same limit.
 const LINKS_MAX: usize = 40;
 
-/// The type of sysfs, from statfs(2).
+/// The file system type that statfs(2) reports for sysfs.
 const SYSFS_MAGIC: FsWord = 0x6265_6572;
 
-/// The state of resolving one path.
+/// The state of resolving one path, component by component.
 pub(super) struct Walk<'a> {
     resolver: Resolver<'a>,
     root: Step,
-    /// What exists of the path so far, below the root. `..` removes a step and does not ask the
-    /// kernel.
+    /// The existing components resolved so far, below the root. `..` pops the last one instead of
+    /// being looked up in the kernel.
     steps: Vec<Step>,
-    /// The names after the last step, which do not exist.
+    /// The components after the last step, which do not exist.
     missing: Vec<OsString>,
     links_followed: usize,
+    /// Whether unsafe links are rejected.
     applies_rule: bool,
-    /// Whether the target of a user's link is being resolved. That link is judged by where its
-    /// target ends.
+    /// Whether the walk is resolving the target of a link that an untrusted user controls. Such a
+    /// link is only checked once its whole target is resolved.
     is_inside_user_link: bool,
-    /// The path of the first user's link that was followed.
+    /// The path of the first link followed that an untrusted user controls.
     first_user_link: Option<PathBuf>,
-    /// The first directory on the way in which another user can replace the next name, with its
-    /// owner if that is the user.
+    /// The first directory on the path in which another user can replace the next component. The
+    /// UID is set if that user is the directory's owner.
     exposed: Option<(PathBuf, Option<u32>)>,
 }
 
+/// One existing component of a path, with an `O_PATH` descriptor of its file.
 struct Step {
     name: OsString,
     handle: File,
     metadata: Metadata,
-    /// The user's link that led here. A later `..` must not leave what that user owns.
+    /// The untrusted user's link that led to this component, if any. A later `..` must not leave
+    /// the files that this user owns.
     reached_by: Option<UserLink>,
 }
 
-/// A symbolic link that at least one other user controls.
+/// A symbolic link that at least one untrusted user controls, by owning the link or its directory.
 struct UserLink {
     path: PathBuf,
     target: PathBuf,
     /// The owner of the link, if that user is not trusted.
     owner: Option<u32>,
-    /// The owner of its directory, if that user is not trusted.
+    /// The owner of the link's directory, if that user is not trusted.
     directory_owner: Option<u32>,
 }
 
@@ -64,33 +71,34 @@ impl Step {
 }
 
 impl<'a> Walk<'a> {
-    /// Resolves `path` under the rule.
+    /// Resolves `path`. Fails if it has an unsafe symbolic link.
     pub(super) fn along(resolver: Resolver<'a>, path: &Path, last: LastLink) -> io::Result<Self> {
         let mut walk = Self::at_root(resolver)?;
         walk.descend(path, last)?;
         Ok(walk)
     }
 
-    /// Resolves `path` through the links of all users.
+    /// Resolves `path`, following even unsafe symbolic links.
     pub(super) fn unchecked(resolver: Resolver<'a>, path: &Path) -> io::Result<Self> {
         let mut walk = Self { applies_rule: false, ..Self::at_root(resolver)? };
         walk.descend(path, LastLink::Follow)?;
         Ok(walk)
     }
 
-    /// Returns the absolute path that was reached.
+    /// Returns the absolute path that the walk has reached.
     pub(super) fn path(&self) -> PathBuf {
         let mut path = PathBuf::from("/");
         path.extend(self.steps.iter().map(|step| &step.name).chain(&self.missing));
         path
     }
 
+    /// Returns whether another user can replace a component of the path.
     pub(super) fn can_be_redirected(&self) -> bool {
         self.exposed.is_some()
     }
 
-    /// Says who else can change the way or what it ends at, as in "user ada can change /srv/app".
-    /// `None` if no other user can.
+    /// Describes who else can change the resolved file or a directory on its path, as in "user ada
+    /// can change /srv/app". Returns `None` if no other user can.
     pub(super) fn exposure(mut self) -> Option<String> {
         if self.missing.is_empty() {
             self.note_exposure(true);
@@ -101,6 +109,7 @@ impl<'a> Walk<'a> {
         Some(format!("{who} can change {path:?}"))
     }
 
+    /// Returns a descriptor of the resolved file. Fails if the file does not exist.
     pub(super) fn into_handle(mut self) -> io::Result<File> {
         if !self.missing.is_empty() {
             return Err(Errno::NOENT.into());
@@ -108,6 +117,8 @@ impl<'a> Walk<'a> {
         Ok(self.steps.pop().unwrap_or(self.root).handle)
     }
 
+    /// Returns the open parent directory and the last component of the resolved path. Fails if the
+    /// parent directory does not exist.
     pub(super) fn into_place(mut self) -> io::Result<Place<'a>> {
         let path = self.path();
         let name = match self.missing.pop() {
@@ -142,6 +153,7 @@ impl<'a> Walk<'a> {
         self.steps.last().unwrap_or(&self.root)
     }
 
+    /// Resolves each component of `path`, continuing from the walk's current position.
     fn descend(&mut self, path: &Path, last: LastLink) -> io::Result<()> {
         let mut components = path.components().peekable();
         while let Some(component) = components.next() {
@@ -157,6 +169,8 @@ impl<'a> Walk<'a> {
         Ok(())
     }
 
+    /// Handles a `..` component. If an untrusted user's link led to the current directory, that
+    /// user must own the parent too.
     fn ascend(&mut self) -> io::Result<()> {
         if self.missing.pop().is_some() {
             return Ok(());
@@ -167,7 +181,8 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// Goes to `name` in the current directory. `last` is `None` if more names follow.
+    /// Moves to `name` in the current directory, and follows it if it is a link. `last` is `None`
+    /// if more components follow.
     fn enter(&mut self, name: &OsStr, last: Option<LastLink>) -> io::Result<()> {
         if !self.missing.is_empty() {
             self.missing.push(name.into());
@@ -190,8 +205,10 @@ impl<'a> Walk<'a> {
         Ok(())
     }
 
+    /// Opens `name` in the current directory without following a link. Returns `None` if it does
+    /// not exist.
     fn look_up(&self, name: &OsStr) -> io::Result<Option<Step>> {
-        // Only a lookup with O_DIRECTORY triggers an automount.
+        // Try `O_DIRECTORY` first, because only such a lookup triggers an automount.
         let directory = &self.current().handle;
         let handle = match openat(directory, name, HANDLE | OFlags::DIRECTORY, Mode::empty()) {
             Err(Errno::NOTDIR) => openat(directory, name, HANDLE, Mode::empty()),
@@ -204,14 +221,16 @@ impl<'a> Walk<'a> {
         }
     }
 
+    /// Follows the symbolic `link` in the current directory, and fails if it is unsafe. `is_last`
+    /// is whether the link is the last component of the path.
     fn follow(&mut self, link: &Step, is_last: bool) -> io::Result<()> {
         self.links_followed += 1;
         if self.links_followed > LINKS_MAX {
             return Err(Errno::LOOP.into());
         }
 
-        // The target is read through the descriptor, so it belongs to the link whose owner is
-        // judged.
+        // Read the target through the descriptor, so that it belongs to the same link whose owner
+        // is checked.
         let target = rustix::fs::readlinkat(&link.handle, "", Vec::new())?;
         let target = PathBuf::from(OsString::from_vec(target.into_bytes()));
         let user_link = self.as_user_link(link, &target);
@@ -221,6 +240,7 @@ impl<'a> Walk<'a> {
             self.first_user_link = user_link.as_ref().map(|link| link.path.clone());
         }
 
+        // Resolve the target. While inside a user's link, `..` is not checked step by step.
         let was_inside = self.is_inside_user_link;
         self.is_inside_user_link |= user_link.is_some();
 
@@ -240,13 +260,15 @@ impl<'a> Walk<'a> {
 
         self.is_inside_user_link = was_inside;
 
+        // Now that the target is known, check that the users who control the link own it.
         user_link.map_or(Ok(()), |link| self.arrive_by(link))
     }
 
-    /// Fails if a user's link has led to `link` in `/proc`.
+    /// Fails if `link` is in `/proc` and the walk has already followed a link that an untrusted
+    /// user controls.
     ///
-    /// `/proc/PID/cwd` can lead into that user's mount namespace, where any file of root's may be
-    /// mounted in the user's directory.
+    /// `/proc/PID/cwd` can lead into that user's mount namespace, where any of root's files may be
+    /// mounted inside the user's directory.
     fn refuse_proc_behind_user_link(&self, link: &Step) -> io::Result<()> {
         match &self.first_user_link {
             Some(first) if self.is_on(PROC_SUPER_MAGIC) => Err(UnsafePathError::error(format!(
@@ -259,7 +281,8 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// Returns `link` with the users who control it, or `None` if it may lead anywhere.
+    /// Returns `link` together with the untrusted users who control it. Returns `None` if the link
+    /// needs no check and may lead anywhere.
     fn as_user_link(&self, link: &Step, target: &Path) -> Option<UserLink> {
         let owner = self.untrusted_owner(&link.metadata);
         let directory_owner = self.untrusted_owner(&self.current().metadata);
@@ -267,8 +290,8 @@ impl<'a> Walk<'a> {
             return None;
         }
 
-        // In a user namespace, the kernel's own links (/proc/self and all of /sys) seem to belong
-        // to the overflow user.
+        // Trust the kernel's own links (`/proc/self` and all of `/sys`). In a user namespace, they
+        // appear to belong to the overflow user.
         if self.is_on(SYSFS_MAGIC) || (self.steps.len() == 1 && self.is_on(PROC_SUPER_MAGIC)) {
             return None;
         }
@@ -281,8 +304,8 @@ impl<'a> Walk<'a> {
         })
     }
 
-    /// Applies the rule: each user who controls `link` has to own the place that the walk has
-    /// reached.
+    /// Checks that each user who controls `link` owns the file that the walk has reached, and
+    /// records the link in the current step.
     fn arrive_by(&mut self, link: UserLink) -> io::Result<()> {
         let target_owner = self.current().metadata.uid();
         for (controller, relation) in
@@ -306,8 +329,11 @@ impl<'a> Walk<'a> {
         Ok(())
     }
 
-    /// Remembers the current step if another user can change it. In a sticky directory, an entry of
-    /// a trusted user is safe.
+    /// Records the current step as exposed if another user can change it and no earlier step is
+    /// exposed.
+    ///
+    /// `is_entry_trusted` is whether the next component belongs to a trusted user. Such an entry is
+    /// safe in a sticky directory.
     fn note_exposure(&mut self, is_entry_trusted: bool) {
         if self.exposed.is_some() {
             return;
@@ -322,20 +348,22 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// Returns the owner unless it is trusted. The owner of `/` is: a user namespace may show the
-    /// real root under another uid.
+    /// Returns the UID of a file's owner, or `None` if the owner is trusted. The owner of `/` is
+    /// always trusted, because a user namespace may show the real root user under another UID.
     fn untrusted_owner(&self, metadata: &Metadata) -> Option<u32> {
         Some(metadata.uid())
             .filter(|uid| *uid != self.root.metadata.uid() && !self.resolver.trusts(*uid))
     }
 
+    /// Returns whether the walk is inside the machine's real `/proc`.
     fn is_in_proc(&self) -> bool {
         self.steps.first().is_some_and(|step| step.name == "proc")
             && self.resolver.root == Path::new("/")
             && self.is_on(PROC_SUPER_MAGIC)
     }
 
+    /// Returns whether the current step is on a file system of the given statfs(2) type.
     fn is_on(&self, file_system: FsWord) -> bool {
-        rustix::fs::fstatfs(&self.current().handle).is_ok_and(|found| found.f_type == file_system)
+        rustix::fs::fstatfs(&self.current().handle).is_ok_and(|stat| stat.f_type == file_system)
     }
 }

@@ -1,14 +1,14 @@
-//! What a command finds when it starts: user, directory, mask and environment of a login, and
-//! nothing of the agent's own.
+//! Sets up the user, working directory, umask and environment of a command, as a login would. The
+//! command inherits none of these from the minion.
 //!
 //! ```text
 //!   [runuser -u USER -g GROUP --] sh -c 'cd …; umask …; export …; exec "$@"' sh DIR PROGRAM…
 //! ```
 //!
-//! `runuser` of util-linux changes the user, with the groups and the PAM limits of a login.
-//! Directory and variables take effect behind it: the user enters the directory with its own
-//! rights, and no `PATH` or `LD_PRELOAD` steers a program that is still root. No value of a
-//! variable stands on a command line.
+//! util-linux's `runuser` switches the user, and applies the groups and PAM limits of a login. The
+//! directory and the variables only take effect after the switch. The user therefore enters the
+//! directory with the user's own permissions, and `PATH` or `LD_PRELOAD` cannot influence a program
+//! that still runs as root. The value of a variable never appears on a command line.
 
 use super::Program;
 use super::paths::CheckedPaths;
@@ -18,30 +18,33 @@ use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 use tokio::process::Command;
 
-/// Debian's `ENV_SUPATH`; Salt makes sure of the same directories for every user.
+/// The search path for commands. It equals Debian's `ENV_SUPATH`, and Salt ensures the same
+/// directories for every user.
 pub const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
-/// What Salt sets to `C`, so that output can be parsed.
+/// The locale variables that Salt sets to `C`, so that the output of commands can be parsed.
 const LOCALE: &str = "LANGUAGE LC_ADDRESS LC_COLLATE LC_CTYPE LC_IDENTIFICATION LC_MEASUREMENT \
                       LC_MESSAGES LC_MONETARY LC_NAME LC_NUMERIC LC_PAPER LC_TELEPHONE LC_TIME";
 
-/// The minion's variable that lists, with commas, which of its other variables commands get too: a
-/// container's proxy, for instance.
+/// The name of the minion's environment variable that lists which of its other variables are passed
+/// on to commands, separated by commas. A container's proxy settings are an example.
 const PASS_VARIABLE: &str = "SALTERN_PASS_ENVIRONMENT";
 
-/// The surroundings of one command.
+/// The user, working directory, umask and environment with which one command starts.
 pub(super) struct Login {
-    /// `runuser` with its arguments; empty if the user stays.
+    /// The `runuser` command line that switches the user. Empty if no switch is needed.
     switch: Vec<String>,
-    /// The user that it changes to.
+    /// The UID that `runuser` switches to, or `None` if there is no switch.
     pub(super) uid: Option<u32>,
+    /// The working directory.
     pub(super) dir: PathBuf,
     pub(super) umask: u32,
-    /// The host's, the user's, the locale and those of `env=`; the later one wins.
+    /// The environment variables from the host, the user, the locale and `env=`, in that order. A
+    /// later entry overrides an earlier one.
     variables: Vec<(String, String)>,
 }
 
-/// A row of the host's user database.
+/// An entry of the host's user database.
 struct User {
     name: String,
     uid: String,
@@ -50,13 +53,16 @@ struct User {
 }
 
 impl Login {
-    /// Reads `runas`, `group`, `cwd`, `umask`, `env` and `clean_env`.
+    /// Builds the login from the program's `runas`, `group`, `cwd`, `umask`, `env` and `clean_env`.
+    ///
+    /// Fails if the user is unknown, or if the umask or the name of a variable is invalid.
     pub(super) async fn read(program: &Program) -> Result<Self, FunctionError> {
         let runas = &program.runas;
         let group = &program.group;
 
-        let own = rustix::process::geteuid();
-        let uid = own.as_raw().to_string();
+        // Look up the user to run as, which defaults to the minion's own user.
+        let own_uid = rustix::process::geteuid();
+        let uid = own_uid.as_raw().to_string();
         let user = match (User::find(runas.as_ref().unwrap_or(&uid)).await, &runas) {
             (Some(user), _) => user,
             (None, Some(name)) => {
@@ -64,7 +70,7 @@ impl Login {
                     "User '{name}' is not available: name one that `getent passwd` knows"
                 )));
             }
-            // Containers often run as a number without a name.
+            // Containers often run under a UID that has no name.
             (None, None) => User {
                 name: uid.clone(),
                 uid: uid.clone(),
@@ -73,20 +79,24 @@ impl Login {
             },
         };
 
-        let mut switch = Vec::new();
-        if group.is_some() || user.uid != uid || (runas.is_some() && own.is_root()) {
-            switch.extend(["runuser".into(), format!("--user={}", user.name)]);
+        // Use `runuser` for another user or group. Root also uses it for an explicit `runas: root`.
+        let mut runuser = Vec::new();
+        if group.is_some() || user.uid != uid || (runas.is_some() && own_uid.is_root()) {
+            runuser.extend(["runuser".into(), format!("--user={}", user.name)]);
             if let Some(group) = group {
-                // With --group alone the user would lose its other groups.
-                let others = output_of("id", &["-Gnz", "--", &user.name]).await;
-                switch.push(format!("--group={group}"));
-                switch.extend(
-                    others.split_terminator('\0').map(|other| format!("--supp-group={other}")),
+                // With `--group` alone, the user would lose their supplementary groups.
+                let other_groups = output_of("id", &["-Gnz", "--", &user.name]).await;
+                runuser.push(format!("--group={group}"));
+                runuser.extend(
+                    other_groups
+                        .split_terminator('\0')
+                        .map(|other| format!("--supp-group={other}")),
                 );
             }
-            switch.push("--".into());
+            runuser.push("--".into());
         }
 
+        // A relative `cwd` starts at the home directory, or at `/` if that does not exist.
         let home = if Path::new(&user.home).is_dir() { &user.home } else { "/" };
         let dir = Path::new(home).join(program.cwd.as_deref().unwrap_or_default());
         let mask = program.umask.as_deref().unwrap_or("022");
@@ -95,39 +105,48 @@ impl Login {
             ArgumentError(format!("umask has to be octal, such as 027, not {mask:?}"))
         })?;
 
-        let asked = program.env.clone();
-        if let Some((name, _)) = asked.iter().find(|(name, _)| !is_variable(name)) {
+        let requested_env = program.env.clone();
+        if let Some((name, _)) = requested_env.iter().find(|(name, _)| !is_variable(name)) {
             return Err(ArgumentError(format!(
                 "{name:?} is no name of a variable: use letters, digits and _"
             ))
             .into());
         }
 
-        let uid = user.uid.parse().ok().filter(|_| !switch.is_empty());
+        let uid = user.uid.parse().ok().filter(|_| !runuser.is_empty());
         let mut variables = if program.clean_env { Vec::new() } else { user.environment() };
-        variables.extend(LOCALE.split(' ').map(|name| (name.into(), "C".into())).chain(asked));
-        Ok(Self { switch, uid, dir, umask, variables })
+        variables
+            .extend(LOCALE.split(' ').map(|name| (name.into(), "C".into())).chain(requested_env));
+        Ok(Self { switch: runuser, uid, dir, umask, variables })
     }
 
-    /// Runs the checked command line in these surroundings.
+    /// Builds the command that runs the checked command line with this login's user, directory,
+    /// umask and environment.
     pub(super) fn command(&self, checked: &CheckedPaths) -> Command {
+        // Each variable travels as `NAME=value` inside a numbered carrier variable. The shell
+        // exports it after the user switch, so it neither affects `runuser` nor appears on a
+        // command line.
         let carrier = |number: usize| format!("SALTERN_ENV_{number}");
         let export = |name: String| format!("export \"${name}\"; unset {name}; ");
         let exports: String = (0..self.variables.len()).map(carrier).map(export).collect();
-        let enter = if checked.directory.is_some() { "" } else { "cd \"$1\" || exit; " };
+        let change_dir = if checked.directory.is_some() { "" } else { "cd \"$1\" || exit; " };
 
-        let script =
-            format!("{enter}shift; unset OLDPWD; umask {:03o}; {exports}exec \"$@\"", self.umask);
-        let words =
+        let script = format!(
+            "{change_dir}shift; unset OLDPWD; umask {:03o}; {exports}exec \"$@\"",
+            self.umask
+        );
+        let argv =
             [&self.switch[..], &["/bin/sh".into(), "-c".into(), script, "sh".into()]].concat();
-        let mut command = Command::new(&words[0]);
+        let mut command = Command::new(&argv[0]);
         command
-            .args(&words[1..])
+            .args(&argv[1..])
             .arg(&self.dir)
             .args(&checked.words)
             .current_dir("/")
             .env_clear()
             .env("PATH", PATH);
+
+        // If the working directory was opened in advance, enter it through its descriptor.
         if let Some(directory) = &checked.directory {
             command
                 .current_dir(format!("/proc/self/fd/{}", directory.as_raw_fd()))
@@ -143,16 +162,17 @@ impl Login {
     }
 }
 
-/// What a program of the host prints; nothing if it cannot be run.
+/// Runs `program` and returns its standard output, or an empty string if it cannot be run.
 async fn output_of(program: &str, arguments: &[&str]) -> String {
     let output = Command::new(program).args(arguments).env("PATH", PATH).output().await;
     output.map(|output| String::from_utf8_lossy(&output.stdout).into_owned()).unwrap_or_default()
 }
 
 impl User {
-    /// By name or number, through the host's name service: users of a directory count.
+    /// Looks up a user by name or UID, in `/etc/passwd` and then in the host's name service, which
+    /// covers directory services such as LDAP.
     async fn find(user: &str) -> Option<Self> {
-        // Most users stand in the file, and reading it saves a process for each command.
+        // Most users are in the file, and reading it avoids starting `getent` for each command.
         let local = std::fs::read_to_string("/etc/passwd").unwrap_or_default();
         let column = if user.parse::<u32>().is_ok() { 2 } else { 0 };
         let row = match local.lines().find(|row| row.split(':').nth(column) == Some(user)) {
@@ -167,6 +187,8 @@ impl User {
         Some(Self { name: name.into(), uid: uid.into(), home: home.into(), shell: shell.into() })
     }
 
+    /// Returns this user's login environment: `/etc/environment`, the variables that the minion
+    /// passes on, and `HOME`, `SHELL`, `USER` and `LOGNAME`.
     fn environment(self) -> Vec<(String, String)> {
         let mut variables =
             variables_in(&std::fs::read_to_string("/etc/environment").unwrap_or_default());
@@ -174,20 +196,20 @@ impl User {
         let passed = list_items(&passed).filter(|name| is_variable(name));
         variables.extend(passed.filter_map(|name| Some((name.into(), std::env::var(name).ok()?))));
 
-        let own = [
+        let identity = [
             ("HOME", self.home),
             ("SHELL", self.shell),
             ("USER", self.name.clone()),
             ("LOGNAME", self.name),
         ];
 
-        variables.extend(own.map(|(name, value)| (name.into(), value)));
+        variables.extend(identity.map(|(name, value)| (name.into(), value)));
         variables
     }
 }
 
-/// Reads `/etc/environment` as pam_env(8) does, without `LC_ALL`, which would win over the locale
-/// C.
+/// Parses the text of `/etc/environment` as pam_env(8) does. Omits `LC_ALL`, which would override
+/// the `C` locale.
 fn variables_in(text: &str) -> Vec<(String, String)> {
     let pairs =
         text.lines().filter_map(|line| line.trim().trim_start_matches("export ").split_once('='));

@@ -1,7 +1,8 @@
-//! Programs of the host, each in a process group of its own.
+//! Runs programs on the host, each in its own process group.
 //!
-//! **Invariants.** What a program leaves running when it ends by itself lives on, as under Salt. A
-//! program that runs out of time, or whose call is dropped, takes its process group along.
+//! **Invariants.** If a program exits on its own, the processes that it leaves behind keep running,
+//! as they do under Salt. If a program times out or its future is dropped, its entire process group
+//! is killed.
 
 mod login;
 mod output;
@@ -25,10 +26,13 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::net::unix::pipe;
 use tokio::process::{ChildStdin, Command};
 
-/// How long a command may take to obey SIGTERM before it gets SIGKILL.
+/// The time that a command gets to exit after SIGTERM, before it is sent SIGKILL.
 const GRACE: Duration = Duration::from_secs(2);
 
-/// Runs `program` to its end.
+/// Runs `program` until it exits or times out, and returns its output and exit code.
+///
+/// Fails if the program's user, umask or environment is invalid, one of its paths is unsafe, or it
+/// cannot be started. A non-zero exit code or a timeout is not an error.
 pub async fn run(context: &Context, program: &Program) -> Result<Ran, FunctionError> {
     let login = Login::read(program).await?;
     let mark = mark(context);
@@ -51,8 +55,14 @@ pub async fn run(context: &Context, program: &Program) -> Result<Ran, FunctionEr
     Ok(checked.restore_names(execute(program, &mark, command, readers).await?))
 }
 
-/// Starts `program` without its output, and returns its pid. It must have no pinned arguments,
-/// which end with this call.
+/// Starts `program` in the background with its output discarded, and returns its PID if that is
+/// known.
+///
+/// The program must have no pinned path arguments (paths under `/proc/PID/fd`), because their
+/// descriptors are closed when this call returns.
+///
+/// Fails if the program's user, umask or environment is invalid, one of its paths is unsafe, or it
+/// cannot be started.
 pub async fn start(context: &Context, program: &Program) -> Result<Option<u32>, FunctionError> {
     let login = Login::read(program).await?;
     let checked = CheckedPaths::of(program, &login)?;
@@ -61,7 +71,8 @@ pub async fn start(context: &Context, program: &Program) -> Result<Option<u32>, 
     Ok(child.map_err(|error| program.failed_to_start(&error))?.id())
 }
 
-/// The value of [`JOB_VARIABLE`], by which the processes of a program are found.
+/// Returns the value of [`JOB_VARIABLE`], which identifies a program's processes. It is the job's
+/// ID, or a unique string outside a job.
 fn mark(context: &Context) -> String {
     let local = || format!("local-{}-{}", std::process::id(), context.clock.wall_unix_micros());
     context.job.map_or_else(local, |jid| jid.to_string())
@@ -74,13 +85,14 @@ fn command(program: &Program, login: &Login, checked: &CheckedPaths, mark: &str)
     command
 }
 
-/// The process group of a command that still runs. It is killed when this is dropped.
+/// A guard that kills the process group of a running command on drop. Setting the field to `None`
+/// disarms it.
 struct Group(Option<Pid>);
 
 impl Group {
     fn signal(&self, signal: Signal) {
         if let Some(pid) = self.0 {
-            // The group may be gone already, which is what is wanted.
+            // Ignore errors: the group may have exited already.
             let _ = kill_process_group(pid, signal);
         }
     }
@@ -92,7 +104,11 @@ impl Drop for Group {
     }
 }
 
-/// Runs `command`, which was made of `program`, with the pipes that `readers` read.
+/// Spawns `command`, which was built from `program`, and collects its output until it exits or
+/// times out.
+///
+/// `readers` are the pipes for stdout and, unless the two are merged, stderr. `mark` identifies the
+/// processes to kill after a timeout.
 async fn execute(
     program: &Program,
     mark: &str,
@@ -101,12 +117,13 @@ async fn execute(
 ) -> Result<Ran, FunctionError> {
     let mut child = command.spawn().map_err(|error| program.failed_to_start(&error))?;
 
-    // The writing ends of the pipes live in the command: while one is open here, no reader sees the
-    // end.
+    // `command` holds the write ends of the pipes. Close them, or the readers would never reach the
+    // end of the output.
     drop(command);
     let pid = child.id().unwrap_or(0);
     let mut group = Group(i32::try_from(pid).ok().and_then(Pid::from_raw));
 
+    // Feed stdin, collect the output and wait for the exit, all concurrently.
     let mut outputs: Vec<Output> =
         readers.iter().map(|_| Output::new(program.output_bytes_max)).collect();
     let stdin = child.stdin.take();
@@ -131,15 +148,16 @@ async fn execute(
             Some(limit) => match tokio::time::timeout(limit, &mut work).await {
                 Ok(status) => status,
                 Err(_) => {
+                    // Send SIGTERM first, and SIGKILL after the grace period.
                     timed_out = Some(limit);
                     group.signal(Signal::TERM);
-                    let obeyed = tokio::time::timeout(GRACE, &mut work).await;
+                    let after_sigterm = tokio::time::timeout(GRACE, &mut work).await;
                     group.signal(Signal::KILL);
 
-                    match obeyed {
+                    match after_sigterm {
                         Ok(status) => status,
-                        // A process that left the group may hold a pipe: what it writes is not
-                        // waited for.
+                        // A process that left the group may still hold a pipe open. Do not wait for
+                        // its output beyond a second grace period.
                         Err(_) => match tokio::time::timeout(GRACE, &mut work).await {
                             Ok(status) => status,
                             Err(_) => Ok(std::process::ExitStatus::from_raw(Signal::KILL.as_raw())),
@@ -152,10 +170,15 @@ async fn execute(
 
     let status = status
         .map_err(|error| FunctionError::Failed(format!("waiting for pid {pid} failed: {error}")))?;
+
+    // The program has finished, so disarm the guard. Only a timeout kills the remaining processes.
     group.0 = None;
     let timed_out = timed_out.map(|limit| {
         format!("Timed out after {} seconds. {}", limit.as_secs_f64(), remains::end_own(mark))
     });
+
+    // As in Python, death by a signal gives a negative code. A timeout gives 1, and appends a note
+    // to the last output stream.
     let mut outputs: Vec<String> = outputs.into_iter().map(Output::into_text).collect();
     let mut retcode = status.code().or(status.signal().map(|signal| -signal)).unwrap_or(1);
     if let (Some(note), Some(last)) = (&timed_out, outputs.last_mut()) {
@@ -176,7 +199,7 @@ async fn execute(
     })
 }
 
-/// Reads to the end. An error of the pipe is its end.
+/// Reads `reader` into `output` until the end of the stream. A read error counts as the end.
 async fn drain(mut reader: impl AsyncRead + Unpin, output: &mut Output) {
     let mut buffer = vec![0; 16 * 1024];
     loop {
@@ -187,21 +210,22 @@ async fn drain(mut reader: impl AsyncRead + Unpin, output: &mut Output) {
     }
 }
 
-/// Feeds the command's standard input and closes it. A command that does not want it all is no
-/// error.
+/// Writes `text` to the command's standard input and closes it. It is not an error if the command
+/// does not read all of it.
 async fn write(stdin: Option<ChildStdin>, text: Option<&str>) {
     if let (Some(mut stdin), Some(text)) = (stdin, text) {
         let _ = stdin.write_all(text.as_bytes()).await;
     }
 }
 
-/// A pipe: its reading end for us, its writing end for the command.
+/// Creates a pipe for a command's output. Returns the read end for the minion and the write end for
+/// the command.
 fn open_pipe(login: &Login) -> Result<(pipe::Receiver, std::io::PipeWriter), FunctionError> {
     let failed =
         |error: std::io::Error| FunctionError::Failed(format!("no pipe for the command: {error}"));
     let (reader, writer) = std::io::pipe().map_err(failed)?;
-    // Only its owner can open it anew, as `>/dev/stderr` does. A minion that may not give it away
-    // cannot change the user either.
+    // Give the pipe to the command's user, because only its owner can reopen it, as `>/dev/stderr`
+    // does. If the minion lacks the permission for this, it cannot switch users either.
     let _ = std::os::unix::fs::fchown(&writer, login.uid, None);
     Ok((pipe::Receiver::from_owned_fd(reader.into()).map_err(failed)?, writer))
 }

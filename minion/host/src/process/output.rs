@@ -1,42 +1,46 @@
-//! A bounded record of what a command wrote: its beginning and its end, and how much was cut
-//! between.
+//! A bounded buffer for a command's output. It retains the beginning and the end, and counts the
+//! bytes dropped in between.
 
 use std::collections::VecDeque;
 
-/// Keeps the first and the last half of `limit` bytes. Feeding it never fails and never grows it.
+/// A buffer that retains the first `limit / 2` and the last `limit / 2` bytes of a stream. Writing
+/// never fails and never grows it beyond the limit.
 #[derive(Debug)]
 pub(crate) struct Output {
+    /// The capacity of each of `head` and `tail`, in bytes.
     half: usize,
     head: Vec<u8>,
     tail: VecDeque<u8>,
+    /// The number of bytes dropped between `head` and `tail`.
     cut: u64,
     limit: usize,
 }
 
 impl Output {
-    /// An empty record that keeps `limit` bytes.
+    /// Creates an empty buffer that retains up to `limit` bytes.
     pub(crate) fn new(limit: usize) -> Self {
         Self { half: limit / 2, head: Vec::new(), tail: VecDeque::new(), cut: 0, limit }
     }
 
-    /// Takes in what was written next.
+    /// Appends the next bytes of the stream.
     pub(crate) fn feed(&mut self, bytes: &[u8]) {
-        let room = self.half.saturating_sub(self.head.len()).min(bytes.len());
-        let (first, rest) = bytes.split_at(room);
+        let head_len = self.half.saturating_sub(self.head.len()).min(bytes.len());
+        let (first, rest) = bytes.split_at(head_len);
         self.head.extend_from_slice(first);
 
-        // Of a large piece only the last half can stay.
+        // Only the last `half` bytes of the remainder can fit into the tail. They push out older
+        // bytes.
         let skip = rest.len().saturating_sub(self.half);
         self.cut += skip as u64;
         let rest = &rest[skip..];
-        let over = (self.tail.len() + rest.len()).saturating_sub(self.half);
-        self.cut += over as u64;
-        self.tail.drain(..over);
+        let overflow = (self.tail.len() + rest.len()).saturating_sub(self.half);
+        self.cut += overflow as u64;
+        self.tail.drain(..overflow);
         self.tail.extend(rest);
     }
 
-    /// The text, without its last line break, as Salt returns it. Bytes that are no UTF-8 become
-    /// replacement characters.
+    /// Returns the retained text without trailing line breaks, as Salt does. A notice marks where
+    /// bytes were dropped. Invalid UTF-8 becomes replacement characters.
     pub(crate) fn into_text(self) -> String {
         let tail: Vec<u8> = self.tail.into();
         let mut text = if self.cut == 0 {
@@ -44,12 +48,13 @@ impl Output {
             bytes.extend_from_slice(&tail);
             String::from_utf8_lossy(&bytes).into_owned()
         } else {
-            // Secrets are masked line by line, and a piece of one would not be found. Only an
-            // overlong line is cut in two.
-            let piece = |at: Option<usize>| at.filter(|bytes| *bytes < self.half / 2);
+            // Drop the partial lines on both sides of the gap. Secrets are masked line by line, so
+            // part of a secret would go unnoticed. Only an overlong line is left cut in two.
+            let if_short = |at: Option<usize>| at.filter(|bytes| *bytes < self.half / 2);
             let end = self.head.len()
-                - piece(self.head.iter().rev().position(|byte| *byte == b'\n')).unwrap_or(0);
-            let start = piece(tail.iter().position(|byte| *byte == b'\n')).map_or(0, |at| at + 1);
+                - if_short(self.head.iter().rev().position(|byte| *byte == b'\n')).unwrap_or(0);
+            let start =
+                if_short(tail.iter().position(|byte| *byte == b'\n')).map_or(0, |at| at + 1);
             format!(
                 "{}\n[… {} bytes were cut here: output_bytes_max is {} …]\n{}",
                 String::from_utf8_lossy(&self.head[..end]),
@@ -79,10 +84,10 @@ mod tests {
 
     #[test]
     fn what_is_cut_is_counted() {
-        for piece in [1, 3, 7, 1000] {
+        for chunk_len in [1, 3, 7, 1000] {
             let all: Vec<u8> = (0..1000).map(|at| b'a' + (at % 26) as u8).collect();
             let mut output = Output::new(100);
-            all.chunks(piece).for_each(|chunk| output.feed(chunk));
+            all.chunks(chunk_len).for_each(|chunk| output.feed(chunk));
             let text = output.into_text();
             assert!(text.contains("900 bytes were cut") && text.contains("100"), "{text}");
             assert!(text.starts_with(&String::from_utf8_lossy(&all[..50]).into_owned()));

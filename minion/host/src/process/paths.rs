@@ -1,9 +1,11 @@
-//! Applies the rule of [`crate::paths`] to the paths that a program is given.
+//! Checks the paths that are passed to a program for unsafe links (see [`crate::paths`]).
 //!
-//! Every declared path is checked just before the program starts. If another user could redirect it
-//! afterwards, and the program runs as the minion's user, the program gets `/proc/PID/fd/N`
-//! instead: the path is *pinned* to the file that was checked. A program that runs as another user
-//! cannot open such a path. It gets the name, and the kernel limits it to that user's permissions.
+//! Every declared path is checked just before the program starts. Another user might still be able
+//! to redirect the path after that check. In this case, a program that runs as the minion's user
+//! gets `/proc/PID/fd/N` instead, which *pins* the path to the file that was checked.
+//!
+//! A program that runs as another user cannot open such a path. It gets the original path, and the
+//! kernel limits it to that user's permissions.
 
 use super::login::{Login, PATH};
 use super::{Program, Ran};
@@ -18,58 +20,72 @@ use std::path::{Path, PathBuf};
 const RUN_AS_OWNER: &str =
     "Root does not run such a file: set runas or user, or make root its only writer";
 
-/// How a program uses a path.
+/// The way in which a program uses a path. It determines how the path is checked for unsafe links,
+/// and whether it can be pinned, that is, replaced with a path under `/proc/PID/fd` that cannot be
+/// redirected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Access {
-    /// It opens the file or directory, and does not care about its name. The file itself is pinned.
+    /// The program opens the file or directory and does not need its name. The file itself is
+    /// pinned.
     Open,
-    /// As `Open`, but it creates the file if there is none. For pinning, an empty file is created
-    /// first.
+    /// Like `Open`, but the program creates the file if it is missing. To pin a missing file, an
+    /// empty one is created first.
     Create,
-    /// It works on the last name and follows no link there. The directory is pinned.
+    /// The program operates on the last component and does not follow a link there. The parent
+    /// directory is pinned.
     Entry,
-    /// It needs the real name, so the path can only be checked.
+    /// The program needs the real path, so the path is checked but not pinned.
     ByName,
-    /// As `ByName`, and it follows every link in the tree below.
+    /// Like `ByName`, but the program also follows every link in the tree below the path.
     Tree,
-    /// It runs code from there. For a program of root, no other user may be able to change the
-    /// path.
+    /// The program runs code from the path. If the program runs as root, no other user may be able
+    /// to change the path.
     Execute,
 }
 
-/// A path that a program was declared to use.
+/// A path that a program is declared to use, and how the program uses it.
 #[derive(Debug, Clone)]
 pub struct PathUse {
     pub(super) path: PathBuf,
     pub(super) access: Access,
-    /// The index of the word that ends with the path, if one does.
+    /// The index of the command-line word that ends with the path, or `None` if the path is not on
+    /// the command line.
     pub(super) word: Option<usize>,
 }
 
-/// The checked command line and working directory of a program. It has to live until the program
-/// has ended.
+/// A program's command line and working directory, after their paths were checked. It owns the
+/// descriptors of pinned paths, so it must outlive the program.
 pub(super) struct CheckedPaths {
+    /// The command line, with pinned paths substituted.
     pub(super) words: Vec<String>,
-    /// The working directory, if it is pinned.
+    /// The open working directory, if it is pinned.
     pub(super) directory: Option<File>,
     pins: Vec<Pin>,
 }
 
-/// A path in `/proc` that stands for one that the job named.
+/// A path under `/proc` that replaces a path from the job, with the descriptors that keep it valid.
 struct Pin {
+    /// The path under `/proc` that the program gets.
     alias: String,
+    /// The path as the job gave it.
     original: String,
     _place: Place<'static>,
     _file: Option<File>,
 }
 
 impl CheckedPaths {
-    /// Checks the executable, the working directory and the declared paths of `program`.
+    /// Checks the executable, the working directory and the declared paths of `program`, and pins
+    /// those that another user could redirect.
+    ///
+    /// Fails if a path is unsafe or cannot be resolved.
     pub(super) fn of(program: &Program, login: &Login) -> Result<Self, FunctionError> {
         let mut checked = Self { words: program.words.clone(), directory: None, pins: Vec::new() };
+
+        // Paths can only be pinned for the minion's own user. For another user they are just
+        // checked.
         let other_user = login.uid.filter(|uid| *uid != rustix::process::geteuid().as_raw());
 
-        let refused = |path: &Path, error: io::Error| {
+        let path_error = |path: &Path, error: io::Error| {
             FunctionError::Failed(format!(
                 "Cannot run {} with {}: {error}",
                 program.name(),
@@ -82,18 +98,19 @@ impl CheckedPaths {
                 Some(uid) => check_for(uid, &login.dir, Access::Open).map(|()| None),
                 None => pin_directory(&login.dir),
             };
-            checked.directory = directory.map_err(|error| refused(&login.dir, error))?;
+            checked.directory = directory.map_err(|error| path_error(&login.dir, error))?;
         }
 
-        for used in &program.paths {
-            let path = login.dir.join(&used.path);
+        for path_use in &program.paths {
+            let path = login.dir.join(&path_use.path);
             let result = match other_user {
-                Some(uid) => check_for(uid, &path, used.access),
-                None => checked.check_and_pin(&path, used, login.umask),
+                Some(uid) => check_for(uid, &path, path_use.access),
+                None => checked.check_and_pin(&path, path_use, login.umask),
             };
-            result.map_err(|error| refused(&path, error))?;
+            result.map_err(|error| path_error(&path, error))?;
         }
 
+        // An executable outside the standard directories must not be writable by other users.
         if other_user.is_none() && is_outside_search_path(program.name()) {
             check_executable(&login.dir.join(program.name())).map_err(|error| {
                 FunctionError::Failed(format!("Cannot run {}: {error}", program.name()))
@@ -103,25 +120,27 @@ impl CheckedPaths {
         Ok(checked)
     }
 
-    /// Puts the names that the job gave back into the output of the program.
-    pub(super) fn restore_names(mut self, mut ran: Ran) -> Ran {
-        // The longest comes first, because `…/fd/1` is a prefix of `…/fd/12`.
+    /// Replaces the pinned `/proc` paths in the program's output with the job's original paths.
+    pub(super) fn restore_names(mut self, mut output: Ran) -> Ran {
+        // Replace the longest first, because `…/fd/1` is a prefix of `…/fd/12`.
         self.pins.sort_by_key(|pin| std::cmp::Reverse(pin.alias.len()));
         for pin in &self.pins {
-            ran.stdout = ran.stdout.replace(&pin.alias, &pin.original);
-            ran.stderr = ran.stderr.replace(&pin.alias, &pin.original);
+            output.stdout = output.stdout.replace(&pin.alias, &pin.original);
+            output.stderr = output.stderr.replace(&pin.alias, &pin.original);
         }
-        ran
+        output
     }
 
-    fn check_and_pin(&mut self, path: &Path, used: &PathUse, umask: u32) -> io::Result<()> {
+    /// Checks `path` for a program that runs as the minion's user. If another user could redirect
+    /// the path, opens it and substitutes a `/proc` path on the command line.
+    fn check_and_pin(&mut self, path: &Path, path_use: &PathUse, umask: u32) -> io::Result<()> {
         let resolver = Resolver::machine();
-        let (last, word) = match (used.access, used.word) {
+        let (last, word) = match (path_use.access, path_use.word) {
             (Access::Open | Access::Create, Some(word)) => (LastLink::Follow, word),
             (Access::Entry, Some(word)) => (LastLink::Keep, word),
             (Access::Execute, _) => return check_executable(path),
             (Access::ByName | Access::Tree, _) | (_, None) => {
-                return check(resolver, path, used.access);
+                return check(resolver, path, path_use.access);
             }
         };
 
@@ -130,23 +149,26 @@ impl CheckedPaths {
             return Ok(());
         }
 
-        let place = examined.place.ok_or_else(not_found)?;
-        let file = match (used.access, present(place.handle())?) {
+        // Pin the file itself, or only its directory for `Access::Entry`.
+        let location = examined.place.ok_or_else(not_found)?;
+        let file = match (path_use.access, present(location.handle())?) {
             (Access::Entry, _) => None,
-            (Access::Create, None) => Some(create(&place, umask)?),
+            (Access::Create, None) => Some(create(&location, umask)?),
             (_, handle) => Some(not_a_link(handle.ok_or_else(not_found)?)?),
         };
 
+        // Replace the path at the end of its word, and retain a prefix such as `--file=`.
         let alias =
-            file.as_ref().map_or_else(|| place.pinned_path(), pinned_path).display().to_string();
-        let original = used.path.display().to_string();
+            file.as_ref().map_or_else(|| location.pinned_path(), pinned_path).display().to_string();
+        let original = path_use.path.display().to_string();
         let prefix = self.words[word].strip_suffix(&original).unwrap_or_default();
         self.words[word] = format!("{prefix}{alias}");
-        self.pins.push(Pin { alias, original, _place: place, _file: file });
+        self.pins.push(Pin { alias, original, _place: location, _file: file });
         Ok(())
     }
 }
 
+/// Fails if a link that a program would follow for this kind of `access` is unsafe.
 fn check(resolver: Resolver<'_>, path: &Path, access: Access) -> io::Result<()> {
     match access {
         Access::Open | Access::Create | Access::ByName | Access::Execute => {
@@ -157,11 +179,11 @@ fn check(resolver: Resolver<'_>, path: &Path, access: Access) -> io::Result<()> 
     }
 }
 
-/// Checks a path for a program that runs as the user `uid`, whose own links therefore give it
-/// nothing.
+/// Checks `path` for a program that runs as user `uid`. That user's own links are allowed, because
+/// they give the program no additional access.
 fn check_for(uid: u32, path: &Path, access: Access) -> io::Result<()> {
     match check(Resolver::machine().trusting(Some(uid)), path, access) {
-        // On NFS and FUSE, a user may reach what root cannot.
+        // On NFS and FUSE, a user may be able to reach files that root cannot.
         Err(error) if error.kind() == ErrorKind::PermissionDenied => Ok(()),
         other => other,
     }
@@ -171,15 +193,16 @@ fn check_executable(path: &Path) -> io::Result<()> {
     Resolver::machine().require_private(path, RUN_AS_OWNER)
 }
 
-/// Returns whether `program` is a path into a directory other than those from which every command
-/// is taken anyway.
+/// Returns whether `program` is a path into a directory that is not in the standard search path. A
+/// bare name is not.
 fn is_outside_search_path(program: &str) -> bool {
     program
         .rsplit_once('/')
         .is_some_and(|(directory, _)| PATH.split(':').all(|searched| searched != directory))
 }
 
-/// Opens a working directory if another user could redirect its path.
+/// Opens the working directory at `path` if another user could redirect that path. Returns `None`
+/// if the path is safe to use by name.
 fn pin_directory(path: &Path) -> io::Result<Option<File>> {
     let examined = Resolver::machine().examine(path, LastLink::Follow)?;
     if !examined.can_be_redirected {
@@ -188,13 +211,13 @@ fn pin_directory(path: &Path) -> io::Result<Option<File>> {
     examined.place.ok_or_else(not_found)?.open(OFlags::PATH | OFlags::DIRECTORY).map(Some)
 }
 
-fn create(place: &Place<'_>, umask: u32) -> io::Result<File> {
-    let file = place.open(OFlags::RDONLY | OFlags::CREATE | OFlags::EXCL)?;
+fn create(location: &Place<'_>, umask: u32) -> io::Result<File> {
+    let file = location.open(OFlags::RDONLY | OFlags::CREATE | OFlags::EXCL)?;
     file.set_permissions(Permissions::from_mode(0o666 & !umask))?;
     Ok(file)
 }
 
-/// Fails if a link has taken the place of the file since the path was resolved.
+/// Returns `handle`, or fails if a symbolic link has replaced the file since the path was resolved.
 fn not_a_link(handle: File) -> io::Result<File> {
     if handle.metadata()?.is_symlink() { Err(rustix::io::Errno::LOOP.into()) } else { Ok(handle) }
 }

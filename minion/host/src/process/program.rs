@@ -1,4 +1,4 @@
-//! A program to run, and how it ended.
+//! The description of a program to run, and the output of a program that has finished.
 
 use super::paths::{Access, PathUse};
 use crate::FunctionError;
@@ -7,44 +7,48 @@ use serde_json::json;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// Bytes of output that are kept for parsing: the list of all files of a large archive fits.
+/// The default limit on the retained output of a program, in bytes. It is large enough for the file
+/// list of a large archive.
 const PARSED_BYTES_MAX: usize = 256 << 20;
 
-/// Characters of a failed program's output that go into the message. The end says most.
+/// The maximum number of characters of a failed program's output to quote in the error. The end is
+/// quoted, because it is the most informative part.
 const QUOTED_CHARS_MAX: usize = 4000;
 
-/// A program with its arguments. No shell reads them. It runs in the home directory and the
-/// environment of a login, with the locale C.
+/// A program to run, with its arguments. No shell interprets the arguments.
+///
+/// By default, the program runs in the user's home directory, with the environment of a login and
+/// the `C` locale.
 #[derive(Debug, Clone, Default)]
 pub struct Program {
-    /// Its name or path, then its arguments.
+    /// The command line: the program's name or path, followed by its arguments.
     pub words: Vec<String>,
-    /// The user, if not the minion's.
+    /// The user to run as. `None` means the minion's user.
     pub runas: Option<String>,
-    /// The group, if not the user's own.
+    /// The group to run as. `None` means the user's primary group.
     pub group: Option<String>,
-    /// The working directory, from the user's home.
+    /// The working directory. A relative path starts at the user's home directory.
     pub cwd: Option<String>,
-    /// In octal; 022 by default.
+    /// The umask in octal. The default is 022.
     pub umask: Option<String>,
-    /// Variables that win over those of the login.
+    /// Environment variables that override those of the login.
     pub env: Vec<(String, String)>,
-    /// Whether the variables of the login are left out.
+    /// Whether to omit the login's environment variables.
     pub clean_env: bool,
-    /// Its standard input.
+    /// The text to write to the program's standard input.
     pub stdin: Option<String>,
-    /// When it is ended.
+    /// The time after which the program is killed.
     pub timeout: Option<Duration>,
-    /// Whether its errors go to its standard output.
+    /// Whether standard error is merged into standard output.
     pub merges_output: bool,
-    /// Bytes of each stream that are kept.
+    /// The maximum number of bytes retained from each output stream.
     pub output_bytes_max: usize,
-    /// The paths that are checked for other users' links before it starts.
+    /// The paths to check for other users' unsafe links before the program starts.
     pub paths: Vec<PathUse>,
 }
 
 impl Program {
-    /// The program with this name or path.
+    /// Creates a program with the given name or path, and no arguments.
     pub fn new(name: impl Into<String>) -> Self {
         Self { words: vec![name.into()], output_bytes_max: PARSED_BYTES_MAX, ..Self::default() }
     }
@@ -60,19 +64,20 @@ impl Program {
         self
     }
 
-    /// Adds the argument `prefix` + `path`, and declares that the program uses this path of the
-    /// machine.
+    /// Adds an argument that consists of `prefix` followed by `path`, and declares that the program
+    /// uses this real path.
     ///
-    /// A relative path starts at the working directory. The program does not start if a link in the
-    /// path is refused.
+    /// A relative path starts at the working directory. The program will not start if the path has
+    /// an unsafe link.
     pub fn path_arg(mut self, prefix: &str, path: impl AsRef<Path>, access: Access) -> Self {
         let path = path.as_ref();
         self.paths.push(PathUse { path: path.into(), access, word: Some(self.words.len()) });
         self.arg(format!("{prefix}{}", path.display()))
     }
 
-    /// Declares paths that the program learns in another way than by [`Program::path_arg`]. They
-    /// are checked, but not pinned.
+    /// Declares paths that the program uses but does not receive through [`Program::path_arg`].
+    /// They are checked for unsafe links before the program starts, but are not pinned to a
+    /// descriptor.
     pub fn uses(mut self, paths: impl IntoIterator<Item: Into<PathBuf>>, access: Access) -> Self {
         self.paths.extend(paths.into_iter().map(|path| PathUse {
             path: path.into(),
@@ -82,28 +87,28 @@ impl Program {
         self
     }
 
-    /// Sets a variable.
+    /// Sets an environment variable.
     pub fn env(mut self, name: impl Into<String>, value: impl Into<String>) -> Self {
         self.env.push((name.into(), value.into()));
         self
     }
 
-    /// Feeds its standard input.
+    /// Sets the text to write to the program's standard input.
     pub fn stdin(self, text: impl Into<String>) -> Self {
         Self { stdin: Some(text.into()), ..self }
     }
 
-    /// Runs it as another user.
+    /// Sets the user to run as. `None` means the minion's user.
     pub fn runas(self, runas: Option<String>) -> Self {
         Self { runas, ..self }
     }
 
-    /// Runs it in another directory.
+    /// Sets the working directory. `None` means the user's home directory.
     pub fn cwd(self, cwd: Option<String>) -> Self {
         Self { cwd, ..self }
     }
 
-    /// Ends it after this time.
+    /// Sets the time after which the program is killed. `None` means no limit.
     pub fn timeout(self, timeout: Option<Duration>) -> Self {
         Self { timeout, ..self }
     }
@@ -112,8 +117,10 @@ impl Program {
         self.words.first().map_or("", String::as_str)
     }
 
+    /// Returns the error for a program that could not be spawned.
     pub(super) fn failed_to_start(&self, error: &std::io::Error) -> FunctionError {
-        // Whole or not at all: a piece of a secret would not be masked.
+        // Quote the command line completely or not at all, because part of a secret would not be
+        // masked.
         let line = self.words.join(" ");
         let shown = [line.as_str(), self.name()]
             .into_iter()
@@ -123,57 +130,65 @@ impl Program {
     }
 }
 
-/// How a program ended.
+/// The exit status and output of a program that has finished.
 #[derive(Debug, Clone, Default)]
 pub struct Ran {
-    /// Its name, without the arguments, which may hold secrets.
+    /// The program's name. The arguments are omitted, because they may contain secrets.
     pub program: String,
-    /// Its process.
+    /// The program's process ID.
     pub pid: u32,
-    /// Its exit code; a signal's number, negative; 1 if its time ran out; 127 if there is no such
-    /// program.
+    /// The exit code. It is the negated signal number if a signal killed the program, 1 after a
+    /// timeout, and 127 if the program does not exist.
     pub retcode: i32,
-    /// Whether its time ran out.
+    /// Whether the program was killed for exceeding its timeout.
     pub timed_out: bool,
-    /// What it wrote, without the last line breaks.
+    /// The standard output, without trailing line breaks.
     pub stdout: String,
-    /// Its errors, without the last line breaks.
+    /// The standard error, without trailing line breaks.
     pub stderr: String,
 }
 
 impl Ran {
-    /// What it wrote, or a failure in the program's own words.
+    /// Returns the standard output if the program succeeded.
+    ///
+    /// Fails if the exit code is not 0. The error quotes the end of the standard error, or of the
+    /// standard output if there is no error output.
     pub fn checked(self) -> Result<String, FunctionError> {
         if self.retcode == 0 {
             return Ok(self.stdout);
         }
 
-        let said = if self.stderr.is_empty() { &self.stdout } else { &self.stderr };
+        let output = if self.stderr.is_empty() { &self.stdout } else { &self.stderr };
 
-        // Whole lines only: a piece of a secret would not be masked.
-        let said = match said.char_indices().nth_back(QUOTED_CHARS_MAX) {
-            Some((at, _)) => said[at..]
+        // Quote only complete lines, because part of a secret would not be masked.
+        let output = match output.char_indices().nth_back(QUOTED_CHARS_MAX) {
+            Some((at, _)) => output[at..]
                 .split_once('\n')
                 .map_or("(its last line is too long to quote)", |(_, rest)| rest),
-            None => said,
+            None => output,
         };
 
         if self.retcode < 0 {
             let message =
-                format!("{} was killed by signal {}. {said}", self.program, -self.retcode);
+                format!("{} was killed by signal {}. {output}", self.program, -self.retcode);
             return Err(FunctionError::Failed(message.trim_end().into()));
         }
 
         let remedy = if self.retcode == 127 { ": install it" } else { "" };
         Err(FunctionError::Failed(format!(
-            "{} failed with exit code {}: {said}{remedy}",
+            "{} failed with exit code {}: {output}{remedy}",
             self.program, self.retcode
         )))
     }
 
-    /// As `cmd.run_all` returns it.
+    /// Returns the output in the format of Salt's `cmd.run_all`.
     pub fn to_value(&self) -> Value {
-        json!({"pid": self.pid, "retcode": self.retcode, "stdout": self.stdout, "stderr": self.stderr})
+        json!({
+            "pid": self.pid,
+            "retcode": self.retcode,
+            "stdout": self.stdout,
+            "stderr": self.stderr,
+        })
     }
 }
 
@@ -183,8 +198,8 @@ mod tests {
 
     #[test]
     fn a_failure_quotes_whole_lines_or_none() {
-        let quoted = |stderr: String| {
-            let ran = Ran {
+        let error_message = |stderr: String| {
+            let output = Ran {
                 program: "tool".into(),
                 pid: 1,
                 retcode: 1,
@@ -192,11 +207,13 @@ mod tests {
                 stdout: String::new(),
                 stderr,
             };
-            ran.checked().expect_err("it failed").to_string()
+            output.checked().expect_err("it failed").to_string()
         };
 
         let long = "x".repeat(QUOTED_CHARS_MAX - 4);
-        assert!(quoted(format!("a secret\n{long}")).ends_with(&format!("exit code 1: {long}")));
-        assert!(quoted(format!("a secret{long}")).ends_with("too long to quote)"));
+        assert!(
+            error_message(format!("a secret\n{long}")).ends_with(&format!("exit code 1: {long}"))
+        );
+        assert!(error_message(format!("a secret{long}")).ends_with("too long to quote)"));
     }
 }

@@ -1,35 +1,37 @@
-//! Encodings of text files, by Python's names.
+//! Encodings of text files, selected by their Python names.
 //!
-//! **Invariant.** Any bytes survive being read and written as UTF-8: an edit never damages the
-//! lines that it does not touch.
+//! **Invariant.** Arbitrary bytes survive being decoded and encoded as UTF-8, so an edit never
+//! damages the lines that it does not touch.
 
-/// Bytes that are no UTF-8 are read as this character plus their value, at the end of the last
-/// private plane.
+/// The first of the 256 code points that represent invalid UTF-8 bytes. Such a byte is decoded as
+/// this value plus the byte. The range is at the end of the last private-use plane.
 const ESCAPED: u32 = 0x10_ff00;
 
-/// How text becomes bytes.
+/// A character encoding for reading and writing text files.
 #[derive(Debug, Clone, Copy)]
 pub enum Encoding {
     /// UTF-8.
     Utf8 {
-        /// Whether a byte order mark comes first.
+        /// Whether the text starts with a byte order mark.
         bom: bool,
     },
     /// UTF-16.
     Utf16 {
-        /// Whether a byte order mark comes first.
+        /// Whether the text starts with a byte order mark.
         bom: bool,
         /// Whether the high byte comes first.
         big_endian: bool,
     },
-    /// Each character up to this one is a byte.
+    /// An encoding in which each byte is its own code point, up to the given maximum: ASCII or
+    /// Latin-1.
     UpTo(u8),
-    /// One of the WHATWG Encoding Standard.
+    /// Another encoding from the WHATWG Encoding Standard.
     Other(&'static encoding_rs::Encoding),
 }
 
 impl Encoding {
-    /// The encoding of this name; UTF-8 without one.
+    /// Returns the encoding called `name`, or UTF-8 if `name` is `None`. Returns `None` if the
+    /// encoding is not supported.
     pub fn named(name: Option<&str>) -> Option<Self> {
         let name = name.unwrap_or("utf-8");
         Some(match name.to_lowercase().replace(['-', '_'], "").as_str() {
@@ -47,7 +49,8 @@ impl Encoding {
         })
     }
 
-    /// The text; `None` if the bytes are not in this encoding.
+    /// Decodes `bytes` and removes the byte order mark, if the encoding has one. Returns `None` if
+    /// the bytes are invalid in this encoding, which never happens for UTF-8.
     pub fn decode(self, bytes: &[u8]) -> Option<String> {
         let strict = |encoding: &'static encoding_rs::Encoding| {
             encoding.decode_without_bom_handling_and_without_replacement(bytes).map(String::from)
@@ -67,20 +70,22 @@ impl Encoding {
         Some(text.strip_prefix(self.bom()).unwrap_or(&text).to_owned())
     }
 
-    /// The bytes, or the first character that the encoding lacks and the handler `errors` does not
-    /// replace.
+    /// Encodes `text`. `errors` names the Python error handler for characters that the encoding
+    /// cannot represent, such as `ignore` or `replace`.
+    ///
+    /// Fails with the first such character if the handler is `strict` or unknown.
     pub fn encode(self, text: &str, errors: &str) -> Result<Vec<u8>, char> {
         let mut bytes = Vec::with_capacity(text.len());
-        for letter in self.bom().chars().chain(text.chars()) {
-            if self.put(letter, &mut bytes).is_none() {
-                let substitute = match (errors, u32::from(letter)) {
+        for character in self.bom().chars().chain(text.chars()) {
+            if self.put(character, &mut bytes).is_none() {
+                let substitute = match (errors, u32::from(character)) {
                     ("ignore", _) => String::new(),
                     ("replace", _) => "?".into(),
                     ("xmlcharrefreplace", code) => format!("&#{code};"),
                     ("backslashreplace", code @ ..=0xff) => format!("\\x{code:02x}"),
                     ("backslashreplace", code @ ..=0xffff) => format!("\\u{code:04x}"),
                     ("backslashreplace", code) => format!("\\U{code:08x}"),
-                    _ => return Err(letter),
+                    _ => return Err(character),
                 };
                 bytes.extend(substitute.bytes());
             }
@@ -97,19 +102,23 @@ impl Encoding {
         }
     }
 
-    fn put(self, letter: char, bytes: &mut Vec<u8>) -> Option<()> {
+    /// Appends the encoding of `character` to `bytes`. Returns `None` if the encoding cannot
+    /// represent it.
+    fn put(self, character: char, bytes: &mut Vec<u8>) -> Option<()> {
         let mut buffer = [0; 4];
-        let utf8 = letter.encode_utf8(&mut buffer);
+        let utf8 = character.encode_utf8(&mut buffer);
         match self {
-            Self::Utf8 { .. } if u32::from(letter) >= ESCAPED => {
-                bytes.push(u32::from(letter).to_le_bytes()[0])
+            Self::Utf8 { .. } if u32::from(character) >= ESCAPED => {
+                bytes.push(u32::from(character).to_le_bytes()[0])
             }
             Self::Utf8 { .. } => bytes.extend(utf8.bytes()),
             Self::Utf16 { big_endian: true, .. } => {
                 bytes.extend(utf8.encode_utf16().flat_map(u16::to_be_bytes))
             }
             Self::Utf16 { .. } => bytes.extend(utf8.encode_utf16().flat_map(u16::to_le_bytes)),
-            Self::UpTo(last) => bytes.push(u8::try_from(letter).ok().filter(|byte| *byte <= last)?),
+            Self::UpTo(last) => {
+                bytes.push(u8::try_from(character).ok().filter(|byte| *byte <= last)?)
+            }
             Self::Other(encoding) => match encoding.encode(utf8) {
                 (encoded, _, false) => bytes.extend(encoded.iter()),
                 (_, _, true) => return None,
@@ -120,14 +129,16 @@ impl Encoding {
     }
 }
 
+/// Decodes UTF-8 losslessly. Each invalid byte becomes a code point from [`ESCAPE_BASE`] upwards.
+/// Valid characters in that range are escaped byte by byte too, so that they survive encoding.
 fn escape(bytes: &[u8]) -> String {
     let escaped = |byte: &u8| char::from_u32(ESCAPED + u32::from(*byte));
     let mut text = String::with_capacity(bytes.len());
     for chunk in bytes.utf8_chunks() {
-        for letter in chunk.valid().chars() {
-            match u32::from(letter) {
-                ..ESCAPED => text.push(letter),
-                _ => text.extend(letter.to_string().as_bytes().iter().filter_map(escaped)),
+        for character in chunk.valid().chars() {
+            match u32::from(character) {
+                ..ESCAPED => text.push(character),
+                _ => text.extend(character.to_string().as_bytes().iter().filter_map(escaped)),
             }
         }
         text.extend(chunk.invalid().iter().filter_map(escaped));

@@ -1,5 +1,5 @@
-//! What trees expect because Salt is written in Python: how values print, regular expressions,
-//! names of encodings.
+//! Python behaviour that state trees rely on because Salt is written in Python: the formatting of
+//! values, regular expressions, and the names of encodings.
 
 mod encoding;
 mod regex;
@@ -10,12 +10,12 @@ pub use regex::Regex;
 use saltern_wire::Value;
 use saltern_wire::value::repr;
 
-/// `str(value)`.
+/// Formats `value` as Python's `str(value)` does.
 pub fn text(value: &Value) -> String {
     value.as_str().map_or_else(|| repr(value), str::to_owned)
 }
 
-/// `bool(value)`.
+/// Returns whether `value` is true by Python's rules, as `bool(value)` does.
 pub fn is_true(value: &Value) -> bool {
     match value {
         Value::Null => false,
@@ -27,7 +27,7 @@ pub fn is_true(value: &Value) -> bool {
     }
 }
 
-/// `text.splitlines()`, with a line feed behind each line.
+/// Splits `text` as Python's `splitlines()` does, and returns it with a line feed after each line.
 pub fn whole_lines(text: &str) -> String {
     let breaks =
         ['\n', '\r', '\x0b', '\x0c', '\x1c', '\x1d', '\x1e', '\u{85}', '\u{2028}', '\u{2029}'];

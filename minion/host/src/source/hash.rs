@@ -1,4 +1,4 @@
-//! Hashes of files, and the ways in which trees write them down.
+//! Computes file hashes, and parses the notations that state trees use for them.
 
 use sha2::Digest;
 use std::io::{self, Read};
@@ -6,10 +6,11 @@ use std::io::{self, Read};
 /// A hash function.
 #[derive(Debug, Clone, Copy)]
 pub struct Algorithm {
-    /// Its name in Python's `hashlib`.
+    /// The algorithm's name in Python's `hashlib`.
     pub name: &'static str,
+    /// The length of a hash in hexadecimal digits.
     digits: usize,
-    /// The hash in hexadecimal digits.
+    /// The function that hashes a stream and returns hexadecimal digits.
     pub digest: fn(&mut dyn Read) -> io::Result<String>,
 }
 
@@ -23,7 +24,7 @@ const ALGORITHMS: [Algorithm; 6] = [
 ];
 
 impl Algorithm {
-    /// The one with this name.
+    /// Returns the algorithm called `name`, ignoring case, or `None` if it is not supported.
     pub fn named(name: &str) -> Option<Self> {
         ALGORITHMS.into_iter().find(|algorithm| algorithm.name.eq_ignore_ascii_case(name))
     }
@@ -32,29 +33,29 @@ impl Algorithm {
 /// The hash that a file is expected to have.
 #[derive(Debug, Clone)]
 pub struct Checksum {
-    /// What made it.
+    /// The hash function.
     pub algorithm: Algorithm,
-    /// In lower-case hexadecimal.
+    /// The hash in lower-case hexadecimal.
     pub digits: String,
 }
 
 impl Checksum {
-    /// Reads `sha256=DIGITS`, `sha256:DIGITS`, or the digits alone, whose number tells the
-    /// algorithm.
+    /// Parses `sha256=DIGITS`, `sha256:DIGITS`, or bare digits, whose length determines the
+    /// algorithm. Returns `None` if `text` is none of these.
     pub fn parse(text: &str) -> Option<Self> {
         let (name, digits) = text.trim().split_once(['=', ':']).unwrap_or(("", text.trim()));
         let algorithm =
             ALGORITHMS.into_iter().find(|algorithm| algorithm.digits == digits.len())?;
-        let fits = name.is_empty() || algorithm.name.eq_ignore_ascii_case(name);
-        (fits && hex::decode(digits).is_ok())
+        let name_matches = name.is_empty() || algorithm.name.eq_ignore_ascii_case(name);
+        (name_matches && hex::decode(digits).is_ok())
             .then(|| Self { algorithm, digits: digits.to_lowercase() })
     }
 
-    /// In a list such as `SHA256SUMS`: the hash on the line of the first of `names` that has one,
-    /// or else the first hash.
+    /// Finds a file's hash in a list such as `SHA256SUMS`. Tries each of `names` in order, and
+    /// falls back to the first hash in the list. Returns `None` if the list contains no hash.
     pub(super) fn find(list: &str, names: &[&str]) -> Option<Self> {
-        let hash = |line: &str| {
-            line.split(|letter: char| !letter.is_ascii_alphanumeric()).find_map(Self::parse)
+        let hash_in = |line: &str| {
+            line.split(|character: char| !character.is_ascii_alphanumeric()).find_map(Self::parse)
         };
 
         let mentions = |line: &str, name: &str| {
@@ -66,12 +67,14 @@ impl Checksum {
         };
 
         let mut names = names.iter().filter(|name| !name.is_empty());
-        let named =
-            names.find_map(|name| list.lines().filter(|line| mentions(line, name)).find_map(hash));
-        named.or_else(|| list.lines().find_map(hash))
+        let named = names
+            .find_map(|name| list.lines().filter(|line| mentions(line, name)).find_map(hash_in));
+        named.or_else(|| list.lines().find_map(hash_in))
     }
 
-    /// Whether `content` has this hash.
+    /// Returns whether `content` has this hash.
+    ///
+    /// Fails if `content` cannot be read.
     pub fn matches(&self, mut content: impl Read) -> io::Result<bool> {
         Ok((self.algorithm.digest)(&mut content)? == self.digits)
     }

@@ -1,8 +1,8 @@
-//! The arguments that say where content comes from: `source`, `source_hash`, `signature`,
-//! `template` and their kin.
+//! Handles the state arguments that specify where a file's content comes from, such as `source`,
+//! `source_hash`, `signature` and `template`.
 //!
-//! **Invariant.** A download is used only if it has the hash that the tree names, or the tree says
-//! that it names none.
+//! **Invariant.** A download is only used if it has the hash that the state specifies, or if the
+//! state explicitly opts out of verification.
 
 mod hash;
 
@@ -14,19 +14,24 @@ use crate::{Args, ArgumentError, FunctionError, python};
 use saltern_wire::{Map, Value};
 use std::cell::{Cell, OnceCell};
 
-/// The one source that a state takes its content from.
+/// The source from which a state takes a file's content, with the arguments for verifying and
+/// rendering it.
 pub struct Origin {
-    /// As the state names it, with its password.
+    /// The URL or path as the state gives it. It may contain a password.
     pub url: String,
     args: Args,
+    /// The expected hash, once it has been resolved from `source_hash`.
     checksum: OnceCell<Checksum>,
-    /// What was downloaded to see whether it is there.
+    /// The file that was downloaded to test whether the source exists. It is saved so that `fetch`
+    /// need not download it again.
     downloaded: Cell<Option<Fetched>>,
 }
 
 impl Origin {
-    /// The argument `source`; of a list, the first that exists. An item may be a mapping of a
-    /// source to its hash.
+    /// Selects the source from the argument `source`. If that is a list, the first source that
+    /// exists is selected. A list item may be a mapping from a source to its hash.
+    ///
+    /// Fails if `source` is missing or invalid, or if no source of a list exists.
     pub fn choose(host: &Host, args: &Args) -> Result<Self, FunctionError> {
         let Some(Value::Array(sources)) = args.get("source") else {
             return Self::new(args.required_text("source")?, args.clone());
@@ -54,43 +59,54 @@ impl Origin {
         )))
     }
 
-    /// This one source, with the hash and signature that `args` name.
+    /// Creates a source for `url`, which is verified with the hash and signature in `args`.
+    ///
+    /// Fails if `url` is not a supported URL or an absolute path.
     pub fn new(url: String, args: Args) -> Result<Self, FunctionError> {
         Source::parse(&url, "")?;
         Ok(Self { url, args, checksum: OnceCell::new(), downloaded: Cell::new(None) })
     }
 
-    /// Whether it has to be downloaded.
+    /// Returns whether the source has to be downloaded.
     pub fn is_remote(&self) -> bool {
         self.source() == Source::Remote
     }
 
-    /// A complaint if it is a file of the host that is not there, or not yet.
+    /// Returns an error message if the source is a local file that does not exist. An earlier state
+    /// could still create it.
     pub fn lacking(&self, host: &Host) -> Option<String> {
         let Source::Local(path) = self.source() else { return None };
-        // Fetching it reports a refused link.
+        // A path with an unsafe link does not count as missing. Fetching the source reports the
+        // link.
         (!host.is_file(path) && host.check_parents(path).is_ok())
             .then(|| format!("Local file source {path} does not exist"))
     }
 
-    /// The permission bits that the tree has noted for it.
+    /// Returns the permission bits that the state tree records for a `salt://` source, or `None` if
+    /// it records none or the source is of another kind.
+    ///
+    /// Fails if the tree cannot be read.
     pub fn mode(&self, host: &Host) -> Result<Option<u32>, FunctionError> {
         let Source::Tree { saltenv, path } = self.source() else { return Ok(None) };
         host.tree().mode(saltenv, path)
     }
 
-    /// The last part of its path.
+    /// Returns the last component of the source's path, without a query string.
     pub fn file_name(&self) -> &str {
         self.url.split('?').next().and_then(|path| path.rsplit('/').next()).unwrap_or_default()
     }
 
-    /// The hash that `source_hash` gives or points to.
+    /// Returns the expected hash from `source_hash`, which is either a hash or the URL of a list of
+    /// hashes. Returns `None` if `skip_verify` is set or no hash is given.
+    ///
+    /// Fails if a remote source has neither a hash nor `use_etag`, if the list cannot be fetched or
+    /// verified, or if `source_hash` yields no hash.
     pub fn checksum(&self, host: &Host) -> Result<Option<&Checksum>, FunctionError> {
         if self.checksum.get().is_some() || self.args.flag("skip_verify", false)? {
             return Ok(self.checksum.get());
         }
 
-        let Some(given) = self.args.filled_text("source_hash")? else {
+        let Some(source_hash) = self.args.filled_text("source_hash")? else {
             if self.is_remote() && !self.args.flag("use_etag", false)? {
                 let url = without_password(&self.url);
                 return Err(FunctionError::Failed(format!(
@@ -101,28 +117,33 @@ impl Origin {
             return Ok(None);
         };
 
-        let checksum = if given.contains('/') {
-            let list = self.get(host, &given)?;
+        // A value with a slash is the URL of a list. Look the file up in it by `source_hash_name`,
+        // then by the destination's name, then by the source's name.
+        let checksum = if source_hash.contains('/') {
+            let list = self.get(host, &source_hash)?;
             self.check_signature(host, &list, "source_hash_sig")?;
-            let named = self.args.text("source_hash_name")?.unwrap_or_default();
+            let hash_name = self.args.text("source_hash_name")?.unwrap_or_default();
             let name = self.args.text("name")?.unwrap_or_default();
-            let names = [&named, name.rsplit('/').next().unwrap_or_default(), self.file_name()];
+            let names = [&hash_name, name.rsplit('/').next().unwrap_or_default(), self.file_name()];
             Checksum::find(&String::from_utf8_lossy(&list.bytes()?), &names)
         } else {
-            Checksum::parse(&given)
+            Checksum::parse(&source_hash)
         };
 
         let checksum = checksum.ok_or_else(|| {
             ArgumentError(format!(
                 "source_hash {} gives no hash: write sha256=DIGITS, or the URL of a list of hashes",
-                without_password(&given)
+                without_password(&source_hash)
             ))
         })?;
 
         Ok(Some(self.checksum.get_or_init(|| checksum)))
     }
 
-    /// Its content, with the signature checked, and the hash if it is a download.
+    /// Fetches the source and verifies its signature, if the state specifies one. A download's hash
+    /// is verified too.
+    ///
+    /// Fails if the source cannot be fetched or does not pass verification.
     pub fn fetch(&self, host: &Host) -> Result<Fetched, FunctionError> {
         let fetched = self.downloaded.take().map_or_else(|| self.get(host, &self.url), Ok)?;
         if self.is_remote() {
@@ -132,7 +153,10 @@ impl Origin {
         Ok(fetched)
     }
 
-    /// Fails unless `fetched` has the hash that the state names, if it names one.
+    /// Checks that `fetched` has the hash that the state specifies, if any.
+    ///
+    /// Fails if the hash differs, the expected hash cannot be determined, or the file cannot be
+    /// read.
     pub fn check_hash(&self, host: &Host, fetched: &Fetched) -> Result<(), FunctionError> {
         let Some(Checksum { algorithm, digits }) = self.checksum(host)? else { return Ok(()) };
         let name = algorithm.name;
@@ -147,7 +171,10 @@ impl Origin {
         Ok(())
     }
 
-    /// Its content as a rendered template, which gets `variables` beneath `defaults` and `context`.
+    /// Fetches the source and renders it as a template with `variables`. The state's `defaults` and
+    /// `context` override these variables.
+    ///
+    /// Fails if the source cannot be fetched or verified, is not UTF-8, or does not render.
     pub fn render(&self, host: &Host, variables: Map) -> Result<String, FunctionError> {
         let text = String::from_utf8(self.fetch(host)?.bytes()?)
             .map_err(cannot("render", without_password(&self.url)))?;
@@ -159,10 +186,13 @@ impl Origin {
         Source::parse(&self.url, self.args.saltenv()).unwrap_or(Source::Remote)
     }
 
+    /// Fetches `url` with the state's `saltenv` and `verify_ssl`, without verifying it.
     fn get(&self, host: &Host, url: &str) -> Result<Fetched, FunctionError> {
         host.fetch_with(url, self.args.saltenv(), self.args.flag("verify_ssl", true)?)
     }
 
+    /// Returns whether the source exists. A remote source is downloaded to find out, and the
+    /// download is saved for `fetch`.
     fn exists(&self, host: &Host) -> Result<bool, FunctionError> {
         Ok(match self.source() {
             Source::Tree { saltenv, path } => host.tree().file(saltenv, path)?.is_some(),
@@ -173,8 +203,9 @@ impl Origin {
         })
     }
 
-    /// Has `gpg` check the signature that `argument` names, or the one within the file if it is
-    /// `True`.
+    /// Verifies the file `signed` with `gpg`. The state argument called `argument` holds the URL of
+    /// a detached signature, or `True` for a signature inside the file. Does nothing if that
+    /// argument is not set.
     fn check_signature(
         &self,
         host: &Host,
@@ -189,6 +220,7 @@ impl Origin {
             .text("keyring")?
             .map(|file| ["--no-default-keyring".into(), format!("--keyring={file}")]);
 
+        // Run `gpg --verify [SIGNATURE] FILE`, with machine-readable status lines on stdout.
         let gpg = Program::new("gpg")
             .args([
                 "--batch",
@@ -208,11 +240,12 @@ impl Origin {
             .iter()
             .chain([signed])
             .fold(gpg, |gpg, file| gpg.path_arg("", file.path(), Access::Open));
-        let ran = host.query(&gpg)?;
+        let output = host.query(&gpg)?;
 
-        // VALIDSIG names the key and its primary key, but stands behind expired and revoked ones
-        // too.
-        let good = ran
+        // Collect the fingerprints of the signers. A VALIDSIG line names the signing key first and
+        // its primary key last. It also appears for expired and revoked keys, so only count
+        // signatures that have a GOODSIG line.
+        let good = output
             .stdout
             .split("\n[GNUPG:] NEWSIG")
             .filter(|signature| signature.contains("\n[GNUPG:] GOODSIG "));
@@ -222,21 +255,23 @@ impl Origin {
             .flat_map(|line| [line.split(' ').next(), line.rsplit(' ').next()])
             .flatten()
             .collect();
+
+        // If the state names no keys, any good signature is enough.
         let has_signed =
             |key: &String| signers.iter().any(|signer| signer.eq_ignore_ascii_case(key));
-        let any = self.args.texts("signed_by_any")?;
-        let all = self.args.texts("signed_by_all")?;
-        let holds = if any.is_empty() && all.is_empty() {
-            ran.retcode == 0 && !signers.is_empty()
+        let any_of = self.args.texts("signed_by_any")?;
+        let all_of = self.args.texts("signed_by_all")?;
+        let is_verified = if any_of.is_empty() && all_of.is_empty() {
+            output.retcode == 0 && !signers.is_empty()
         } else {
-            (any.is_empty() || any.iter().any(has_signed)) && all.iter().all(has_signed)
+            (any_of.is_empty() || any_of.iter().any(has_signed)) && all_of.iter().all(has_signed)
         };
 
-        if !holds {
+        if !is_verified {
             let url = without_password(&self.url);
             return Err(FunctionError::Failed(format!(
                 "The {argument} of {url} is no good signature by the keys that are asked for: {}",
-                ran.stderr
+                output.stderr
             )));
         }
 
@@ -244,8 +279,11 @@ impl Origin {
     }
 }
 
-/// Renders `text` with the engine that `template` names. It gets `variables` beneath `defaults` and
-/// `context`.
+/// Renders `text` with the engine in the argument `template`. `path` is the template's path in the
+/// state tree, if any. The state's `defaults` and `context` override `variables`.
+///
+/// Fails if the engine is not `jinja`, `defaults` or `context` is not a mapping, or rendering
+/// fails.
 pub fn render(
     host: &Host,
     args: &Args,

@@ -1,4 +1,4 @@
-//! The execution functions `user.*` and `group.*`.
+//! The `user.*` and `group.*` execution functions.
 
 use super::{Group, NAME_SIGNS, Row, User, group, name, names, user};
 use crate::{Access, Args, Function, Host, HostMut, Outcomes, Program};
@@ -80,7 +80,9 @@ fn group_info(host: &Host, args: &Args) -> Outcomes {
         .into())
 }
 
-/// Each function's signature admits only its own of these parameters.
+/// Implements `user.chuid`, `user.chgid`, `user.chgroups`, `user.chhome`, `user.chshell` and
+/// `user.rename` with one `usermod` call. Each function's signature only admits its own arguments,
+/// so only those become options.
 fn usermod(host: &HostMut, args: &Args) -> Outcomes {
     let options = [
         ("uid", "--uid"),
@@ -105,17 +107,19 @@ fn change_gecos(host: &HostMut, args: &Args) -> Outcomes {
     run(host, &host.tool("usermod").args([user::comment_option(&user::gecos(gecos, args)?), name]))
 }
 
-fn membership(host: &HostMut, args: &Args, wanted: bool) -> Outcomes {
+/// Adds the user `username` to the group `name`, or removes the user if `should_be_member` is
+/// false. Does nothing if the membership is already correct.
+fn membership(host: &HostMut, args: &Args, should_be_member: bool) -> Outcomes {
     let group = Group::existing(host, &name(args)?)?;
     let user = args.word("username", NAME_SIGNS)?;
-    if group.members.contains(&user) == wanted {
+    if group.members.contains(&user) == should_be_member {
         return Ok(json!(true).into());
     }
 
     run(
         host,
         &host
-            .tool(if wanted { "gpasswd --add" } else { "gpasswd --delete" })
+            .tool(if should_be_member { "gpasswd --add" } else { "gpasswd --delete" })
             .args([user, group.name]),
     )
 }

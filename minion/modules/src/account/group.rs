@@ -1,4 +1,4 @@
-//! The states `group.*`.
+//! The `group.present` and `group.absent` states.
 
 use super::{Group, Row, Update, attributes, name, names, number};
 use crate::{
@@ -28,15 +28,18 @@ pub(crate) const STATES: &[State] = &[
     },
 ];
 
+/// Checks `group.present`: the group exists and has the requested GID and members.
 fn present(host: &Host, args: &Args) -> Looked {
     let name = name(args)?;
     let Some(group) = Group::find(host, &name, args.flag("local", false)?)? else {
-        let new = Group {
+        // The group is missing. Plan to create it, and then to update it like an empty existing
+        // group.
+        let empty_group = Group {
             name: name.clone(),
             gid: number(args, "gid")?.unwrap_or(0),
             members: Vec::new(),
         };
-        let mut creation = update(host, &new, args)?;
+        let mut creation = update(host, &empty_group, args)?;
         creation.programs.insert(0, groupadd(host, args)?);
 
         return Found::differs(
@@ -97,6 +100,7 @@ pub(super) fn gid_options(args: &Args) -> Result<Vec<String>, ArgumentError> {
         .collect())
 }
 
+/// Plans the changes that give `group` the GID and members that the arguments request.
 fn update(host: &Host, group: &Group, args: &Args) -> Result<Update, FunctionError> {
     args.at_most_one(&["members", "addusers"])?;
     args.at_most_one(&["members", "delusers"])?;
@@ -116,6 +120,7 @@ fn update(host: &Host, group: &Group, args: &Args) -> Result<Update, FunctionErr
         update.add("gid", gid, host.tool("groupmod").args(gid_options(args)?).arg(&group.name));
     }
 
+    // `members` specifies the exact list of members.
     let is_exact = args.get("members").is_some() && added.is_empty() && deleted.is_empty();
     if is_exact && BTreeSet::from_iter(&members) != BTreeSet::from_iter(&group.members) {
         update.add(
@@ -125,10 +130,12 @@ fn update(host: &Host, group: &Group, args: &Args) -> Result<Update, FunctionErr
         );
     }
 
-    for (attribute, mut users, adds) in [("addusers", added, true), ("delusers", deleted, false)] {
-        users.retain(|user| group.members.contains(user) != adds);
+    // `addusers` and `delusers` only affect users whose membership has to change.
+    for (attribute, mut users, is_add) in [("addusers", added, true), ("delusers", deleted, false)]
+    {
+        users.retain(|user| group.members.contains(user) != is_add);
         for user in &users {
-            let gpasswd = host.tool(if adds { "gpasswd --add" } else { "gpasswd --delete" });
+            let gpasswd = host.tool(if is_add { "gpasswd --add" } else { "gpasswd --delete" });
             update.add(attribute, users.clone(), gpasswd.args([user, &group.name]));
         }
     }

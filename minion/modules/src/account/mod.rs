@@ -1,7 +1,9 @@
-//! `user.*` and `group.*`: accounts, changed by the programs of shadow-utils.
+//! The `user.*` and `group.*` functions and states, which change accounts with the programs of
+//! shadow-utils.
 //!
-//! **Invariants.** The host's files are read first, and its name service is asked only for what
-//! they lack. A password or its hash stands on no command line and in no report.
+//! **Invariants.** The host's files are read first, and its name service is only queried for
+//! accounts that are not in them. A password or password hash never appears on a command line or in
+//! a result.
 
 mod functions;
 pub(crate) mod group;
@@ -16,13 +18,14 @@ use saltern_wire::{Map, Value};
 use serde_json::json;
 use std::collections::BTreeSet;
 
-/// What names may have beside letters and digits; those of a directory have spaces and backslashes.
+/// The characters allowed in user and group names besides letters and digits. Names from a
+/// directory service can contain spaces and backslashes.
 pub(crate) const NAME_SIGNS: &str = r"._-@$\ ";
 
-/// The parts of a user's comment field.
+/// Salt's names for the comma-separated parts of a user's comment (GECOS) field.
 const GECOS: [&str; 5] = ["fullname", "roomnumber", "workphone", "homephone", "other"];
 
-/// A row of passwd(5).
+/// A user account, as an entry of passwd(5).
 #[derive(Debug, Clone)]
 struct User {
     name: String,
@@ -33,7 +36,7 @@ struct User {
     shell: String,
 }
 
-/// A row of group(5).
+/// A group, as an entry of group(5).
 #[derive(Debug, Clone)]
 struct Group {
     name: String,
@@ -41,13 +44,13 @@ struct Group {
     members: Vec<String>,
 }
 
-/// A row of one of the databases that `getent` knows.
+/// An entry of an account database that `getent` can query: a user or a group.
 trait Row: Sized {
     const DATABASE: &str;
 
     fn parse(row: &str) -> Option<Self>;
 
-    /// Those in the host's own file.
+    /// Returns the entries in the host's own file, `/etc/passwd` or `/etc/group`.
     fn local(host: &Host) -> Result<Vec<Self>, FunctionError> {
         Ok(host
             .read_text(format!("/etc/{}", Self::DATABASE))?
@@ -57,6 +60,7 @@ trait Row: Sized {
             .collect())
     }
 
+    /// Returns all entries that `getent` lists, including those from the name service.
     fn all(host: &Host) -> Result<Vec<Self>, FunctionError> {
         Ok(host
             .output(&host.tool("getent").arg(Self::DATABASE))?
@@ -65,19 +69,21 @@ trait Row: Sized {
             .collect())
     }
 
-    /// By name; with `local`, in the host's own file only.
-    fn find(host: &Host, name: &str, local: bool) -> Result<Option<Self>, FunctionError> {
-        let named = |text: String| {
+    /// Looks up the entry called `name` in the host's own file and then, unless `local_only` is
+    /// set, with `getent`.
+    fn find(host: &Host, name: &str, local_only: bool) -> Result<Option<Self>, FunctionError> {
+        let find_in = |text: String| {
             text.lines().find(|row| row.split(':').next() == Some(name)).and_then(Self::parse)
         };
-        match host.read_text(format!("/etc/{}", Self::DATABASE))?.and_then(named) {
-            None if !local => Ok(named(
+        match host.read_text(format!("/etc/{}", Self::DATABASE))?.and_then(find_in) {
+            None if !local_only => Ok(find_in(
                 host.query(&host.tool("getent").args([Self::DATABASE, "--", name]))?.stdout,
             )),
             found => Ok(found),
         }
     }
 
+    /// Looks up the entry called `name`. Fails if there is none.
     fn existing(host: &Host, name: &str) -> Result<Self, FunctionError> {
         let missing = || {
             FunctionError::Failed(format!(
@@ -116,7 +122,7 @@ impl Row for Group {
 }
 
 impl User {
-    /// The local groups that list it as a member.
+    /// Returns the names of the groups in `/etc/group` that list this user as a member.
     fn memberships(&self, host: &Host) -> Result<BTreeSet<String>, FunctionError> {
         Ok(Group::local(host)?
             .into_iter()
@@ -125,12 +131,17 @@ impl User {
             .collect())
     }
 
-    /// As `user.info` returns it.
+    /// Returns the user in the format of Salt's `user.info`.
     fn info(&self, host: &Host) -> Result<Value, FunctionError> {
         let mut groups = self.memberships(host)?;
         groups.insert(host.group_name(self.gid));
         let mut info = json!({
-            "gid": self.gid, "groups": groups, "home": self.home, "name": self.name, "passwd": "x", "shell": self.shell,
+            "gid": self.gid,
+            "groups": groups,
+            "home": self.home,
+            "name": self.name,
+            "passwd": "x",
+            "shell": self.shell,
             "uid": self.uid,
         });
         for (field, text) in GECOS.iter().zip(&self.gecos) {
@@ -141,7 +152,7 @@ impl User {
 }
 
 impl Group {
-    /// As `group.info` returns it.
+    /// Returns the group in the format of Salt's `group.info`.
     fn info(&self) -> Value {
         json!({"name": self.name, "passwd": "x", "gid": self.gid, "members": self.members})
     }
@@ -151,24 +162,26 @@ fn name(args: &Args) -> Result<String, ArgumentError> {
     args.word("name", NAME_SIGNS)
 }
 
-/// A list of users or groups.
+/// Returns the validated user or group names in the list argument `parameter`.
 fn names(args: &Args, parameter: &str) -> Result<Vec<String>, ArgumentError> {
     args.items(parameter)?.iter().map(|name| word(parameter, name, NAME_SIGNS)).collect()
 }
 
-/// A uid or gid. Formulas write an empty text for none.
+/// Returns the UID or GID in the argument `parameter`. An empty string gives `None`, because Salt
+/// formulas write that for an unset value.
 fn number(args: &Args, parameter: &str) -> Result<Option<u32>, ArgumentError> {
     args.filled_line(parameter)?.map_or(Ok(None), |_| args.integer(parameter))
 }
 
-/// Salt's comment for `test=True`.
+/// Formats the comment that Salt gives under `test=True` for pending `changes` to an account.
+/// `kind` is "user" or "group".
 fn attributes(kind: &str, changes: &Map) -> String {
     let shown = |value: &Value| value.as_str().map_or_else(|| value.to_string(), Into::into);
     let lines = file_of(changes.iter().map(|(name, value)| format!("{name}: {}", shown(value))));
     format!("The following {kind} attributes are set to be changed:\n{lines}")
 }
 
-/// Changes to an account: what is reported, and the programs that make them.
+/// A planned update of an account: the changes to report, and the programs that make them.
 #[derive(Default)]
 struct Update {
     changes: Map,
@@ -176,11 +189,13 @@ struct Update {
 }
 
 impl Update {
+    /// Records that `attribute` changes to `value`, and queues the `program` that changes it.
     fn add(&mut self, attribute: &str, value: impl Into<Value>, program: Program) {
         self.changes.insert(attribute.into(), value.into());
         self.programs.push(program);
     }
 
+    /// Runs the queued programs in order, and stops at the first failure.
     fn apply(&self, host: &HostMut) -> Result<(), FunctionError> {
         self.programs.iter().try_for_each(|program| host.run(program)?.checked().map(drop))
     }

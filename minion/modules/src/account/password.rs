@@ -1,9 +1,11 @@
-//! What `user.present` says about a user's row of shadow(5): the password, its lock and its ages.
+//! The part of `user.present` that manages a user's entry in shadow(5): the password, its lock and
+//! its ageing.
 
 use super::Update;
 use crate::{Args, ArgumentError, FunctionError, Host};
 
-/// Parameters and options of `chage`, in the order of their columns.
+/// The password ageing fields, as (state parameter, `chage` option), in the order of their columns
+/// in shadow(5).
 const AGES: [(&str, &str); 6] = [
     ("date", "--lastday"),
     ("mindays", "--mindays"),
@@ -13,18 +15,22 @@ const AGES: [(&str, &str); 6] = [
     ("expire", "--expiredate"),
 ];
 
-/// What stands in a report in the place of a password.
+/// The placeholder that replaces a password in a state's result.
 const REDACTED: &str = "<redacted>";
 
-/// The wanted row. What is `None` stays as it is.
+/// The desired content of a user's shadow(5) entry. A field that is `None` is left unchanged.
 #[derive(Default, PartialEq)]
 pub(super) struct Password {
-    /// A hash, the password itself if `is_plain`, or empty for none.
+    /// The password hash, or the password itself if `is_plain` is set. An empty string removes the
+    /// password.
     secret: Option<String>,
+    /// Whether `secret` is a plain password that has to be hashed.
     is_plain: bool,
-    /// Whether a password stays that the user has already.
+    /// Whether `secret` is only set if the user has no password yet.
     is_initial: bool,
+    /// Whether the password should be locked.
     locked: Option<bool>,
+    /// The values of [`AGEING_FIELDS`], in days.
     ages: [Option<i64>; 6],
 }
 
@@ -32,7 +38,7 @@ impl Password {
     pub(super) fn read(args: &Args) -> Result<Self, ArgumentError> {
         let mut ages = [None; 6];
         for (age, (name, _)) in ages.iter_mut().zip(AGES) {
-            // As in Salt: `expire: 0` does not close the account.
+            // As in Salt, `expire: 0` does not expire the account.
             *age = args.integer(name)?.filter(|days| (name, *days) != ("expire", 0));
         }
 
@@ -46,7 +52,8 @@ impl Password {
         })
     }
 
-    /// Adds to `update` what differs for `user`.
+    /// Compares these settings with the shadow(5) entry of `user`, and adds the necessary changes
+    /// to `update`.
     pub(super) fn compare(
         &self,
         host: &Host,
@@ -61,44 +68,49 @@ impl Password {
         let row =
             shadow.lines().find_map(|row| row.strip_prefix(user)?.strip_prefix(':')).unwrap_or("!");
 
+        // Determine the desired password field. A leading `!` marks the password as locked.
         let mut columns = row.split(':');
         let stored = columns.next().unwrap_or_default();
-        let bare = stored.trim_start_matches('!');
-        let wanted = match &self.secret {
-            Some(_) if self.is_initial && !bare.is_empty() => stored.into(),
-            Some(plain) if self.is_plain => hash(host, plain, bare)?,
+        let stored_hash = stored.trim_start_matches('!');
+        let desired = match &self.secret {
+            Some(_) if self.is_initial && !stored_hash.is_empty() => stored.into(),
+            Some(plain) if self.is_plain => hash(host, plain, stored_hash)?,
             Some(hash) => hash.clone(),
             None => stored.into(),
         };
 
-        let is_new =
-            wanted != stored && (self.locked.is_none() || wanted.trim_start_matches('!') != bare);
-        if is_new && wanted.is_empty() {
+        // If the lock is managed separately, a difference in the `!` alone is not a new password.
+        let changes_password = desired != stored
+            && (self.locked.is_none() || desired.trim_start_matches('!') != stored_hash);
+        if changes_password && desired.is_empty() {
             update.add("passwd", "", host.tool("passwd --delete").arg(user));
-        } else if is_new {
+        } else if changes_password {
             update.add(
                 "passwd",
                 REDACTED,
-                host.tool("chpasswd --encrypted").stdin(format!("{user}:{wanted}\n")),
+                host.tool("chpasswd --encrypted").stdin(format!("{user}:{desired}\n")),
             );
         }
 
-        let then = if is_new { &wanted } else { stored };
+        // Lock or unlock the password as it will be after the change above.
+        let resulting = if changes_password { &desired } else { stored };
         match self.locked {
-            Some(true) if !then.starts_with('!') => {
+            Some(true) if !resulting.starts_with('!') => {
                 update.add("password_lock", true, host.tool("usermod --lock").arg(user))
             }
-            // usermod does not open an account without a password, and the state then fails.
-            Some(false) if then.starts_with('!') => {
+            // `usermod` refuses to unlock an account without a password, and the state then fails.
+            Some(false) if resulting.starts_with('!') => {
                 update.add("password_lock", false, host.tool("usermod --unlock").arg(user))
             }
             Some(_) | None => {}
         }
 
         for ((name, option), age) in AGES.into_iter().zip(self.ages) {
-            let found = columns.next().and_then(|days| days.parse().ok()).unwrap_or(-1);
-            // A new password moves the date.
-            if let Some(days) = age.filter(|days| *days != found || (is_new && name == "date")) {
+            let current = columns.next().and_then(|days| days.parse().ok()).unwrap_or(-1);
+            // Setting a password also resets the date of the last change, so set the date again.
+            if let Some(days) =
+                age.filter(|days| *days != current || (changes_password && name == "date"))
+            {
                 update.add(
                     name,
                     days,
@@ -111,8 +123,9 @@ impl Password {
     }
 }
 
-/// The hash by the method and with the salt of `stored`, so that an unchanged password gives the
-/// same. Otherwise SHA-512 crypt.
+/// Hashes the password `plain`. If `stored` is an MD5, SHA-256 or SHA-512 crypt hash, its method
+/// and salt are reused, so that an unchanged password gives the same hash. Otherwise uses SHA-512
+/// crypt with a new salt.
 fn hash(host: &Host, plain: &str, stored: &str) -> Result<String, FunctionError> {
     let setting =
         stored.strip_prefix('$').and_then(|rest| rest.rsplit_once('$')?.0.split_once('$'));

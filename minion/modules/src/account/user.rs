@@ -1,7 +1,7 @@
-//! The states `user.*`.
+//! The `user.present` and `user.absent` states.
 //!
-//! A new user is added bare and then updated like an old one, so that a run which was killed in
-//! between is finished by the next.
+//! A new user is first added with basic settings, and then updated like an existing user. If a run
+//! is killed between the two steps, the next run finishes the work.
 
 use super::password::Password;
 use super::{GECOS, Group, Row, Update, User, attributes, name, names, number};
@@ -43,13 +43,16 @@ pub(crate) const STATES: &[State] = &[
     },
 ];
 
-/// Salt's name for the change that a missing home directory is.
+/// The key under which Salt reports a missing home directory in a state's changes.
 const NO_HOME: &str = "homeDoesNotExist";
 
+/// Checks `user.present`: the user exists and has the requested attributes.
 fn present(host: &Host, args: &Args) -> Looked {
     let name = name(args)?;
     let args = args.clone();
     let Some(user) = User::find(host, &name, args.flag("local", false)?)? else {
+        // The user is missing. Validate the arguments now, so that `test=True` reports mistakes
+        // too.
         Password::read(&args)?;
         useradd(host, &args)?;
 
@@ -101,22 +104,30 @@ fn absent(host: &Host, args: &Args) -> Looked {
     )
 }
 
-/// Adds the user, and returns its `user.info`.
+/// Creates the user with all requested attributes, and returns the result of `user.info`.
 pub(super) fn create(host: &HostMut, args: &Args) -> Result<Value, FunctionError> {
     let name = name(args)?;
     require_groups(host, args)?;
     host.run(&useradd(host, args)?)?.checked()?;
-    apply(host, &name, &compare(host, &User::existing(host, &name)?, args)?, args)?;
+
+    // Set the attributes that `useradd` does not cover, such as groups and the password.
+    let update = compare(host, &User::existing(host, &name)?, args)?;
+    apply(host, &name, &update, args)?;
     User::existing(host, &name)?.info(host)
 }
 
+/// Builds the `useradd` command for a new user.
 fn useradd(host: &Host, args: &Args) -> Result<Program, FunctionError> {
     let name = name(args)?;
-    let namesake = names(args, "groups")?.contains(&name).then(|| name.clone());
-    let group = match (primary_group(host, args)?.or(namesake), args.optional_flag("usergroup")?) {
-        (Some(group), _) => Some(format!("--gid={group}")),
-        (None, own) => own.map(|own| if own { "--user-group" } else { "--no-user-group" }.into()),
-    };
+
+    // Without a `gid`, a group in `groups` that has the user's name becomes the primary group.
+    let same_named_group = names(args, "groups")?.contains(&name).then(|| name.clone());
+    let group =
+        match (primary_group(host, args)?.or(same_named_group), args.optional_flag("usergroup")?) {
+            (Some(group), _) => Some(format!("--gid={group}")),
+            (None, usergroup) => usergroup
+                .map(|usergroup| if usergroup { "--user-group" } else { "--no-user-group" }.into()),
+        };
 
     Ok(host
         .tool("useradd")
@@ -137,6 +148,8 @@ fn uid_options(args: &Args) -> Result<Vec<String>, ArgumentError> {
         .collect())
 }
 
+/// Returns the requested primary group: `gid`, or with `usergroup` an existing group that has the
+/// user's name.
 fn primary_group(host: &Host, args: &Args) -> Result<Option<String>, ArgumentError> {
     let name = name(args)?;
     Ok(args
@@ -144,7 +157,8 @@ fn primary_group(host: &Host, args: &Args) -> Result<Option<String>, ArgumentErr
         .or((args.flag("usergroup", false)? && host.gid(&name).is_some()).then_some(name)))
 }
 
-/// `fields`, with those that the arguments name replaced.
+/// Returns the comment (GECOS) `fields`, replacing those for which the arguments have a value.
+/// Fails if a value contains a separator.
 pub(super) fn gecos(mut fields: [String; 5], args: &Args) -> Result<[String; 5], ArgumentError> {
     for (field, name) in fields.iter_mut().zip(GECOS) {
         let Some(text) = args.line(name)? else { continue };
@@ -175,14 +189,19 @@ fn require_groups(host: &Host, args: &Args) -> Result<(), FunctionError> {
     )))
 }
 
+/// Compares `user` with the requested attributes, and plans the changes. Fails if the UID or GID
+/// would change without the matching `allow_*_change` argument.
 fn compare(host: &Host, user: &User, args: &Args) -> Result<Update, FunctionError> {
     let mut update = Update::default();
     let usermod = |options: Vec<String>| host.tool("usermod").args(options).arg(&user.name);
+
     if let Some(uid) = number(args, "uid")?.filter(|uid| *uid != user.uid) {
         permit("uid", user.uid, &uid.to_string(), args)?;
         update.add("uid", uid, usermod(uid_options(args)?));
     }
 
+    // `gid` is `None` if the requested group does not exist yet. An earlier state may still create
+    // it.
     let primary = primary_group(host, args)?;
     let gid = primary.as_ref().map_or(Some(user.gid), |group| host.gid(group));
     if let Some(group) = primary.filter(|_| gid != Some(user.gid)) {
@@ -204,10 +223,12 @@ fn compare(host: &Host, user: &User, args: &Args) -> Result<Update, FunctionErro
 
     let home = args.filled_line("home")?.unwrap_or_else(|| user.home.clone());
     if home != user.home {
-        let moves = args.flag("persist_home", false)?.then(|| "--move-home".into());
-        let program = usermod([format!("--home={home}")].into_iter().chain(moves).collect());
+        let move_home = args.flag("persist_home", false)?.then(|| "--move-home".into());
+        let program = usermod([format!("--home={home}")].into_iter().chain(move_home).collect());
         update.add("home", home.as_str(), program.uses([&home], Access::ByName));
     }
+
+    // No program creates a missing home directory. `apply` does that when it finds this change.
     if args.flag("createhome", true)? && host.file_type(&home)?.is_none() {
         update.changes.insert(NO_HOME.into(), home.into());
     }
@@ -216,39 +237,56 @@ fn compare(host: &Host, user: &User, args: &Args) -> Result<Update, FunctionErro
     }
 
     let gecos = gecos(user.gecos.clone(), args)?;
-    let changed = (0..GECOS.len()).filter(|at| gecos[*at] != user.gecos[*at]);
-    update.changes.extend(changed.map(|at| (GECOS[at].into(), json!(gecos[at]))));
-    update.programs.extend((gecos != user.gecos).then(|| usermod(vec![comment_option(&gecos)])));
+    for (index, field) in GECOS.into_iter().enumerate() {
+        if gecos[index] != user.gecos[index] {
+            update.changes.insert(field.into(), json!(gecos[index]));
+        }
+    }
+    if gecos != user.gecos {
+        update.programs.push(usermod(vec![comment_option(&gecos)]));
+    }
+
     Password::read(args)?.compare(host, &user.name, &mut update)?;
     Ok(update)
 }
 
-/// The groups that the user should be a member of, if they differ. Neither its primary group nor
-/// its namesake counts.
+/// Returns the supplementary groups that `user` should have, or `None` if no change is needed.
+///
+/// Membership in the primary group `primary_gid` does not count as a difference. The user is never
+/// removed from the group that has the user's name.
 fn other_groups(
     host: &Host,
     user: &User,
-    primary: Option<u32>,
+    primary_gid: Option<u32>,
     args: &Args,
 ) -> Result<Option<Vec<String>>, FunctionError> {
     let current = user.memberships(host)?;
-    let mut wanted = BTreeSet::from_iter(names(args, "groups")?);
+    let mut desired = BTreeSet::from_iter(names(args, "groups")?);
     for group in names(args, "optional_groups")? {
-        wanted.extend(Group::find(host, &group, false)?.map(|_| group));
+        desired.extend(Group::find(host, &group, false)?.map(|_| group));
     }
 
+    // Retain the current groups, unless the state specifies the exact list.
     let is_exact = args.flag("remove_groups", true)?
-        && (args.get("groups").is_some_and(Value::is_array) || !wanted.is_empty());
-    wanted.extend(current.iter().filter(|group| !is_exact || **group == user.name).cloned());
+        && (args.get("groups").is_some_and(Value::is_array) || !desired.is_empty());
+    desired.extend(current.iter().filter(|group| !is_exact || **group == user.name).cloned());
 
-    // A user that gets another primary group does not lose the files of the old one.
-    let former = Group::local(host)?.into_iter().find(|group| group.gid == user.gid);
-    wanted
-        .extend(former.filter(|_| !is_exact && primary != Some(user.gid)).map(|group| group.name));
-    let differs = wanted.symmetric_difference(&current).any(|group| host.gid(group) != primary);
-    Ok(differs.then(|| wanted.into_iter().collect()))
+    // If the primary group changes, keep the user in the old one, to retain access to its files.
+    let old_primary = Group::local(host)?.into_iter().find(|group| group.gid == user.gid);
+    if let Some(group) = old_primary
+        && !is_exact
+        && primary_gid != Some(user.gid)
+    {
+        desired.insert(group.name);
+    }
+
+    let differs =
+        desired.symmetric_difference(&current).any(|group| host.gid(group) != primary_gid);
+    Ok(differs.then(|| desired.into_iter().collect()))
 }
 
+/// Fails unless the argument `allow_uid_change` or `allow_gid_change` is set. `id` is "uid" or
+/// "gid".
 fn permit(id: &str, old: u32, new: &str, args: &Args) -> Result<(), FunctionError> {
     if args.flag(&format!("allow_{id}_change"), false)? {
         return Ok(());
@@ -259,12 +297,16 @@ fn permit(id: &str, old: u32, new: &str, args: &Args) -> Result<(), FunctionErro
     )))
 }
 
+/// Applies `update` to the user `name`, and creates a missing home directory. Fails if the user
+/// still differs from the requested attributes afterwards.
 fn apply(host: &HostMut, name: &str, update: &Update, args: &Args) -> Result<(), FunctionError> {
     update.apply(host)?;
     let user = User::existing(host, name)?;
     if update.changes.contains_key(NO_HOME) {
         let home = Path::new(&user.home);
-        home.parent().map(|above| host.create_dirs(above)).transpose()?;
+        if let Some(parent) = home.parent() {
+            host.create_dirs(parent)?;
+        }
         host.create_dirs_with(
             home,
             Permissions { uid: Some(user.uid), gid: Some(user.gid), mode: Some(0o755) },
@@ -272,10 +314,10 @@ fn apply(host: &HostMut, name: &str, update: &Update, args: &Args) -> Result<(),
     }
 
     match compare(host, &user, args)?.changes {
-        left if left.is_empty() => Ok(()),
-        left => Err(FunctionError::Failed(format!(
+        remaining if remaining.is_empty() => Ok(()),
+        remaining => Err(FunctionError::Failed(format!(
             "These values could not be changed: {}",
-            Value::Object(left)
+            Value::Object(remaining)
         ))),
     }
 }

@@ -1,10 +1,11 @@
-//! `archive.extracted`.
+//! The `archive.extracted` state, which unpacks an archive into a directory unless its members are
+//! already there.
 //!
-//! Where Salt keeps the archive, this keeps a record with its list: a run that finds every member
-//! in place downloads nothing.
+//! Salt caches the whole archive. This module caches only a small record with the archive's version
+//! and its list of members. A run that finds every member in place therefore downloads nothing.
 //!
-//! **Invariant.** The record says "unfinished" while the program unpacks, so half a file that a
-//! full disk or a killed run left never passes for the whole one.
+//! While the archive is being unpacked, the record has the version "unfinished". If a full disk or
+//! a killed run leaves a partly written file, the next run sees that marker and unpacks again.
 
 use super::format::{Format, Kind, Member, top_level};
 use crate::file::{Ownership, absolute};
@@ -17,18 +18,23 @@ use serde_json::json;
 use std::cell::OnceCell;
 use std::path::{Path, PathBuf};
 
-/// The version in the record while an archive is being unpacked.
+/// The version that is stored in the extraction record while an archive is being unpacked.
 const UNFINISHED: &str = "unfinished";
 
-/// What was last unpacked from one source into one directory: a line with its version, and its
-/// list.
+/// A cache file that describes the archive last unpacked from one source into one directory.
+///
+/// The first line of the file is the archive's version. The rest is the listing of its members.
 struct Record {
+    /// The path of the cache file.
     path: PathBuf,
+    /// The archive's version, or [`UNFINISHED`]. `None` if there is no record yet.
     version: Option<String>,
+    /// The listing of the archive, as `tar` or `unzip` printed it.
     list: String,
 }
 
-/// An archive and the directory that it belongs in.
+/// An archive, the directory to unpack it into, and the other inputs of one `archive.extracted`
+/// state.
 struct Extraction {
     args: Args,
     dir: PathBuf,
@@ -36,10 +42,13 @@ struct Extraction {
     format: Format,
     owner: Ownership,
     record: Record,
+    /// The archive as a local file. It is fetched on first use.
     archive: OnceCell<Fetched>,
 }
 
 impl Record {
+    /// Reads the record for the state's `name`, `source` and `options`. Returns an empty record if
+    /// the cache has none.
     fn read(host: &Host, args: &Args) -> Result<Self, FunctionError> {
         let key =
             json!(["name", "source", "options"].map(|argument| args.get(argument))).to_string();
@@ -49,6 +58,7 @@ impl Record {
         Ok(Self { path, version: version.map(Into::into), list: list.unwrap_or_default().into() })
     }
 
+    /// Replaces the cache file with the given archive version and listing.
     fn write(&self, host: &HostMut, version: &str, list: &str) -> Result<(), FunctionError> {
         host.create_cache_dir(self.path.parent().unwrap_or(&self.path))?;
         host.write(&self.path, format!("{version}\n{list}"), 0o600)
@@ -59,15 +69,18 @@ impl Record {
     }
 }
 
+/// Checks the `archive.extracted` state, and returns the change that would unpack the archive if
+/// that is needed.
 pub(super) fn look(host: &Host, args: &Args) -> Looked {
     args.at_most_one(&["skip_files_list_verify", "skip_verify"])?;
     args.at_most_one(&["clean", "clean_parent"])?;
     let name = absolute(host, args, "name")?;
     let record = Record::read(host, args)?;
-    if host.metadata(&name)?.is_some_and(|found| found.is_file()) {
+    if host.metadata(&name)?.is_some_and(|metadata| metadata.is_file()) {
         return Err(cannot("extract to", name)("it is a file"));
     }
 
+    // The path in `if_missing` proves nothing if the last extraction was interrupted.
     if args.filled("if_missing").is_some() && !record.is(UNFINISHED) {
         let path = absolute(host, args, "if_missing")?;
         if host.file_type(&path)?.is_some() {
@@ -75,13 +88,14 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
         }
     }
 
+    // An earlier state may still provide the source or install unzip.
     let origin = Origin::choose(host, args)?;
     let format = Format::of(args, origin.file_name())?;
     let owner = Ownership::read(args)?;
-    let lacks_unzip = (format == Format::Zip && host.which("unzip").is_none())
+    let missing_unzip = (format == Format::Zip && host.which("unzip").is_none())
         .then(|| "unzip is not installed".into());
-    if let Some(complaint) = origin.lacking(host).or(lacks_unzip) {
-        return Found::lacking(complaint);
+    if let Some(problem) = origin.lacking(host).or(missing_unzip) {
+        return Found::lacking(problem);
     }
 
     let extraction = Extraction {
@@ -94,6 +108,8 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
         archive: OnceCell::new(),
     };
 
+    // Without the directory, the archive must be unpacked anyway. Delay the download until the
+    // change is applied, but report a bad `source_hash` now.
     if extraction.origin.is_remote() && !host.is_dir(&extraction.dir) {
         extraction.origin.checksum(host)?;
         return Found::differs(extraction.foretold(), |host| extraction.compare(host)?.act(host));
@@ -103,25 +119,30 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
 }
 
 impl Extraction {
+    /// Compares the directory with the archive's members, and returns the change that is needed:
+    /// unpack the archive, correct only the ownership and the cached record, or nothing.
     fn compare(self, host: &Host) -> Looked {
         let args = &self.args;
         let version = self.version(host)?;
-        let is_known = self.record.is(&version);
-        if is_known && args.flag("skip_files_list_verify", false)? && host.is_dir(&self.dir) {
+        let is_recorded = self.record.is(&version);
+        if is_recorded && args.flag("skip_files_list_verify", false)? && host.is_dir(&self.dir) {
             return Found::as_wanted("The archive has the hash of the one that was extracted");
         }
 
-        let list = if is_known {
+        // Use the cached listing if it is for this version, which avoids fetching the archive.
+        let list = if is_recorded {
             self.record.list.clone()
         } else {
             self.format.list(host, args, self.archive(host)?.path())?
         };
         let members = self.format.members(&list)?;
         self.check_top_level(&members)?;
-        let (is_complete, in_the_way) = self.survey(host, &members)?;
-        let is_outdated =
-            !is_known && self.record.version.is_some() && args.flag("source_hash_update", false)?;
-        let foreign = self.foreign(host, &members)?;
+
+        let (is_complete, conflicts) = self.survey(host, &members)?;
+        let is_outdated = !is_recorded
+            && self.record.version.is_some()
+            && args.flag("source_hash_update", false)?;
+        let wrong_owner = self.foreign(host, &members)?;
 
         if !is_complete
             || is_outdated
@@ -129,25 +150,29 @@ impl Extraction {
             || args.flag("overwrite", false)?
         {
             return Found::differs(self.foretold(), move |host| {
-                let report = self.extract(host, &members, in_the_way)?;
+                let report = self.extract(host, &members, conflicts)?;
                 self.record.write(host, &version, &list).map(|()| report)
             });
         }
 
+        // All members are in place. At most their ownership and the record need an update.
         let changes =
-            if foreign.is_empty() { json!({}) } else { json!({"updated ownership": true}) };
+            if wrong_owner.is_empty() { json!({}) } else { json!({"updated ownership": true}) };
         let report = StateResult::new("All files in archive are already present", changes);
-        if is_known && foreign.is_empty() {
+        if is_recorded && wrong_owner.is_empty() {
             return Found::as_wanted(report.comment);
         }
 
-        let foretold = StateResult { result: foreign.is_empty().then_some(true), ..report.clone() };
-        Ok(Found::Differs(Change::new(foretold, move |host| {
-            self.give_to_owner(host, &foreign)?;
+        // An update of the record alone counts as success in a dry run, not as a pending change.
+        let predicted =
+            StateResult { result: wrong_owner.is_empty().then_some(true), ..report.clone() };
+        Ok(Found::Differs(Change::new(predicted, move |host| {
+            self.give_to_owner(host, &wrong_owner)?;
             self.record.write(host, &version, &list).map(|()| report)
         })))
     }
 
+    /// Returns the result that a dry run reports when the archive would be extracted.
     fn foretold(&self) -> StateResult {
         let url = without_password(&self.origin.url);
         let dir = self.dir.display();
@@ -157,7 +182,7 @@ impl Extraction {
         )
     }
 
-    /// The archive on this machine, fetched and checked once.
+    /// Returns the archive as a local file. The first call fetches it and verifies its hash.
     fn archive(&self, host: &Host) -> Result<&Fetched, FunctionError> {
         if let Some(archive) = self.archive.get() {
             return Ok(archive);
@@ -170,8 +195,11 @@ impl Extraction {
         Ok(self.archive.get_or_init(|| archive))
     }
 
-    /// What tells this archive from an earlier one of the same source. A download without a hash is
-    /// taken to stay the same.
+    /// Returns a string that distinguishes this archive from earlier archives at the same source.
+    ///
+    /// The version is the expected checksum if there is one, and otherwise a hash of the content. A
+    /// remote archive with neither a checksum nor `use_etag` is assumed never to change, and has
+    /// the version "unverified".
     fn version(&self, host: &Host) -> Result<String, FunctionError> {
         if let Some(checksum) = self.origin.checksum(host)? {
             return Ok(checksum.digits.clone());
@@ -186,6 +214,8 @@ impl Extraction {
         Ok(hasher.finalize().to_string())
     }
 
+    /// Fails if the archive is empty. With `enforce_toplevel` (the default), also fails if the top
+    /// level of the archive has a file or more than one directory.
     fn check_top_level(&self, members: &[Member]) -> Result<(), FunctionError> {
         let top = top_level(members);
         let count = |kind| top.iter().filter(|member| member.kind == kind).count();
@@ -205,54 +235,69 @@ impl Extraction {
         Ok(())
     }
 
-    /// Whether all members are there, and the paths at which something of another kind is.
+    /// Looks for each archive member in the target directory.
+    ///
+    /// Returns whether all members exist with the right file type, and the paths that are occupied
+    /// by a file of another type. Fails if there is such a path and none of `force`, `clean` and
+    /// `clean_parent` allows its removal.
     fn survey(
         &self,
         host: &Host,
         members: &[Member],
     ) -> Result<(bool, Vec<PathBuf>), FunctionError> {
         let mut is_complete = true;
-        let mut in_the_way = Vec::new();
+        let mut conflicts = Vec::new();
         for member in members {
             let path = self.dir.join(&member.path);
-            let fits = host.symlink_metadata(&path)?.map(|found| match member.kind {
-                Kind::Directory => found.is_dir(),
-                Kind::Link => found.is_symlink(),
-                Kind::File => !found.is_dir(),
+            let has_right_type = host.symlink_metadata(&path)?.map(|metadata| match member.kind {
+                Kind::Directory => metadata.is_dir(),
+                Kind::Link => metadata.is_symlink(),
+                Kind::File => !metadata.is_dir(),
             });
-            is_complete &= fits == Some(true);
-            in_the_way.extend((fits == Some(false)).then_some(path));
+            is_complete &= has_right_type == Some(true);
+            if has_right_type == Some(false) {
+                conflicts.push(path);
+            }
         }
 
         let may_remove = self.args.flag("force", false)?
             || self.args.flag("clean", false)?
             || self.args.flag("clean_parent", false)?;
 
-        // Until its end, tar keeps an empty file in the place of a link.
+        // tar creates an empty file in place of a link, and replaces it only when it finishes. Such
+        // a leftover from an interrupted extraction may always be removed.
         let is_placeholder = |path: &Path| {
             self.record.is(UNFINISHED)
-                && matches!(host.symlink_metadata(path), Ok(Some(found)) if found.is_file() && found.len() == 0)
+                && matches!(
+                    host.symlink_metadata(path),
+                    Ok(Some(metadata)) if metadata.is_file() && metadata.len() == 0
+                )
         };
 
-        match in_the_way.iter().find(|path| !may_remove && !is_placeholder(path)) {
+        match conflicts.iter().find(|path| !may_remove && !is_placeholder(path)) {
             Some(path) => Err(FunctionError::Failed(format!(
                 "{} is of another type than in the archive: set force to replace it",
                 path.display()
             ))),
-            None => Ok((is_complete, in_the_way)),
+            None => Ok((is_complete, conflicts)),
         }
     }
 
+    /// Returns the paths in the target directory of the archive's top-level members.
     fn tops(&self, members: &[Member]) -> Vec<PathBuf> {
         top_level(members).iter().map(|member| self.dir.join(&member.path)).collect()
     }
 
-    /// The paths that do not belong to `user` and `group` yet.
+    /// Returns the extracted paths whose owner or group differs from the `user` and `group`
+    /// arguments.
+    ///
+    /// If `enforce_ownership_on` is set, only that path and its contents are examined. Fails if
+    /// that path is outside the target directory.
     fn foreign(&self, host: &Host, members: &[Member]) -> Result<Vec<PathBuf>, FunctionError> {
-        let mut tops = self.tops(members);
+        let mut roots = self.tops(members);
         if self.args.filled("enforce_ownership_on").is_some() {
-            tops = vec![absolute(host, &self.args, "enforce_ownership_on")?.into()];
-            if !tops[0].starts_with(&self.dir) {
+            roots = vec![absolute(host, &self.args, "enforce_ownership_on")?.into()];
+            if !roots[0].starts_with(&self.dir) {
                 return Err(ArgumentError(format!(
                     "enforce_ownership_on must be within {}",
                     self.dir.display()
@@ -261,32 +306,39 @@ impl Extraction {
             }
         }
 
-        let mut all = Vec::new();
-        for top in
-            tops.into_iter().filter(|_| self.owner.user.is_some() || self.owner.group.is_some())
-        {
-            let Some(found) = host.symlink_metadata(&top)? else { continue };
-            all.extend(host.walk(&top, if found.is_dir() { usize::MAX } else { 0 })?);
-            all.push((top, found));
+        if self.owner.user.is_none() && self.owner.group.is_none() {
+            return Ok(Vec::new());
         }
 
-        Ok(all
+        let mut entries = Vec::new();
+        for root in roots {
+            let Some(metadata) = host.symlink_metadata(&root)? else { continue };
+            entries.extend(host.walk(&root, if metadata.is_dir() { usize::MAX } else { 0 })?);
+            entries.push((root, metadata));
+        }
+
+        Ok(entries
             .into_iter()
-            .filter(|(_, found)| !self.owner.changes(host, found).is_empty())
+            .filter(|(_, metadata)| !self.owner.changes(host, metadata).is_empty())
             .map(|(path, _)| path)
             .collect())
     }
 
+    /// Changes the owner and group of `paths` to those that the state requests.
     fn give_to_owner(&self, host: &HostMut, paths: &[PathBuf]) -> Result<(), FunctionError> {
         let owner = self.owner.permissions(host)?;
 
-        // A directory comes after its content. Once it is the user's, the hard links in it may be
-        // refused.
+        // Change each directory after its contents. Once a directory belongs to the user, hard
+        // links in it are no longer trusted, and changing them may be refused.
         let mut paths = Vec::from_iter(paths);
         paths.sort();
         paths.iter().rev().try_for_each(|path| host.set_permissions_below(&self.dir, path, owner))
     }
 
+    /// Unpacks the archive, sets modes and ownership, and returns the state's result.
+    ///
+    /// `removed` lists conflicting paths to delete first. The extraction record is left marked as
+    /// unfinished, and the caller must write the final one.
     fn extract(
         &self,
         host: &HostMut,
@@ -300,8 +352,11 @@ impl Extraction {
         let owner = self.owner.permissions(host)?;
         let names =
             super::trimmed(args, members.iter().map(|member| member.path.display().to_string()))?;
+
+        // Mark the record before the first change, so that an interrupted extraction is repeated.
         self.record.write(host, UNFINISHED, "")?;
 
+        // Clear the way, and create the target directory.
         if args.flag("clean_parent", false)? {
             host.remove(dir)?;
             removed = vec![dir.clone()];
@@ -319,6 +374,8 @@ impl Extraction {
         }
 
         self.format.unpack(host, args, archive.path(), members, dir)?;
+
+        // Without `extract_perms`, replace the modes from the zip file with the defaults.
         if self.format == Format::Zip && !args.flag("extract_perms", true)? {
             for member in members {
                 let mode =
@@ -327,9 +384,9 @@ impl Extraction {
             }
         }
 
-        let foreign = self.foreign(host, members)?;
-        if !foreign.is_empty() {
-            self.give_to_owner(host, &foreign)?;
+        let wrong_owner = self.foreign(host, members)?;
+        if !wrong_owner.is_empty() {
+            self.give_to_owner(host, &wrong_owner)?;
             changes["updated ownership"] = true.into();
         }
 

@@ -1,4 +1,4 @@
-//! Listing and unpacking, by GNU `tar` and Info-ZIP's `unzip`.
+//! Lists and unpacks archives by running GNU `tar` or Info-ZIP's `unzip`.
 
 use crate::{Access, Args, ArgumentError, FunctionError, Host, HostMut, Program};
 use std::collections::BTreeSet;
@@ -6,21 +6,21 @@ use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
 use std::path::{Component, Path, PathBuf};
 
-/// A kind of archive. `tar` finds the compression out by itself.
+/// The format of an archive. Compression is not part of it, because `tar` detects that itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Format {
     Tar,
     Zip,
 }
 
-/// One thing in an archive.
+/// A file, directory or link in an archive.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Member {
     pub(super) path: PathBuf,
     pub(super) kind: Kind,
 }
 
-/// What a member is. The links of a zip file count as files.
+/// The file type of an archive member. Links in a zip file count as files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Kind {
     Directory,
@@ -29,14 +29,18 @@ pub(super) enum Kind {
 }
 
 impl Format {
-    /// The one that `archive_format` names, or else the file's name.
+    /// Returns the format given by the `archive_format` argument, or else by one of the last two
+    /// extensions of `file_name`.
+    ///
+    /// Fails if `archive_format` is neither `tar` nor `zip`, or if it is absent and the extension
+    /// is unknown.
     pub(super) fn of(args: &Args, file_name: &str) -> Result<Self, ArgumentError> {
         let name = file_name.to_lowercase();
-        let mut endings = args
+        let mut extensions = args
             .choice("archive_format", &["tar", "zip"])?
             .into_iter()
             .chain(name.rsplit('.').take(2));
-        let format = endings.find_map(|ending| match ending {
+        let format = extensions.find_map(|extension| match extension {
             "tar" | "tgz" | "tbz" | "tbz2" | "txz" | "tlz" | "tzst" => Some(Self::Tar),
             "zip" => Some(Self::Zip),
             _ => None,
@@ -48,7 +52,10 @@ impl Format {
         })
     }
 
-    /// The program's list of an archive, with the names that `options` would unpack it to.
+    /// Returns the listing that `tar` or `unzip` prints for `archive`. The names are those that the
+    /// members get when they are unpacked with the `options` argument.
+    ///
+    /// Fails if the options are malformed or the program cannot read the archive.
     pub(super) fn list(
         self,
         host: &Host,
@@ -57,14 +64,15 @@ impl Format {
     ) -> Result<String, FunctionError> {
         let program = match self {
             Self::Tar => {
-                let more = match args.filled_text("list_options")? {
+                // A value that is not an option is a command that decompresses the archive.
+                let list_options = match args.filled_text("list_options")? {
                     Some(line) if !line.starts_with('-') => {
                         vec![format!("--use-compress-program={line}")]
                     }
                     _ => args.words("list_options")?,
                 };
 
-                tar(args, archive)?.args(more).args([
+                tar(args, archive)?.args(list_options).args([
                     "-tvP",
                     "--numeric-owner",
                     "--quoting-style=c",
@@ -77,11 +85,14 @@ impl Format {
         host.query(&program)?.checked()
     }
 
-    /// Reads such a list. An archive with a member that would land outside its directory is refused
-    /// as a whole.
+    /// Parses a listing from [`Self::list`] into the members of the archive.
+    ///
+    /// Fails if any member has an absolute path or a `..` component, since it could be unpacked
+    /// outside the target directory.
     pub(super) fn members(self, list: &str) -> Result<Vec<Member>, FunctionError> {
         let mut members = Vec::new();
         for line in list.lines() {
+            // In tar's listing, the first character is the type: `V` is a volume label.
             let (path, kind) = match self {
                 Self::Zip => {
                     (line.into(), if line.ends_with('/') { Kind::Directory } else { Kind::File })
@@ -100,15 +111,24 @@ impl Format {
                 )));
             }
 
+            // Remove `.` components, and skip the entry for the target directory itself.
             let path: PathBuf =
                 path.components().filter(|part| *part != Component::CurDir).collect();
-            members.extend(path.file_name().is_some().then_some(Member { path, kind }));
+            if path.file_name().is_some() {
+                members.push(Member { path, kind });
+            }
         }
 
         Ok(members)
     }
 
-    /// Unpacks `members` into an existing directory, over what is there.
+    /// Unpacks `archive` into the existing directory `dir`, overwriting files that are already
+    /// there.
+    ///
+    /// `members` is the archive's listing. It is used to check the directories that will be written
+    /// to for unsafe links.
+    ///
+    /// Fails if an argument is malformed, a path is unsafe, or the program exits with an error.
     pub(super) fn unpack(
         self,
         host: &HostMut,
@@ -120,8 +140,8 @@ impl Format {
         let program = match self {
             Self::Tar => tar(args, archive)?.arg("-x"),
             Self::Zip => {
-                // In the environment, where other users cannot read it; always one, so that unzip
-                // never asks.
+                // Pass the password in the environment, where other users cannot read it. Always
+                // pass a password, so that unzip never prompts for one.
                 let password = args.filled_text("password")?.unwrap_or_else(|| "none".into());
                 let password =
                     if password.contains(char::is_whitespace) || password.starts_with('"') {
@@ -152,13 +172,14 @@ impl Format {
 }
 
 impl Member {
-    /// Its name, with a slash behind that of a directory.
+    /// Returns the member's path as a string, with a trailing slash for a directory.
     pub(super) fn name(&self) -> String {
         format!("{}{}", self.path.display(), if self.kind == Kind::Directory { "/" } else { "" })
     }
 }
 
-/// The things at the top of an archive, whether or not it has entries for its directories.
+/// Returns the top-level files and directories of an archive, sorted. A directory is included even
+/// if the archive has entries only for its contents.
 pub(super) fn top_level(members: &[Member]) -> Vec<Member> {
     let top = |member: &Member| {
         let path: PathBuf = member.path.iter().take(1).collect();
@@ -167,8 +188,10 @@ pub(super) fn top_level(members: &[Member]) -> Vec<Member> {
     members.iter().map(top).collect::<BTreeSet<_>>().into_iter().collect()
 }
 
-/// Returns the directories that hold `members`. An archive need not list them, and the programs
-/// write through a link in their place.
+/// Returns the parent directories of `members`, as relative paths.
+///
+/// Callers must check these directories for symlinks. An archive need not list them, and `tar` and
+/// `unzip` write through a symlink that is in the place of such a directory.
 pub(super) fn parents<'a>(members: impl Iterator<Item = &'a Path>) -> BTreeSet<&'a Path> {
     members
         .filter_map(Path::parent)
@@ -176,19 +199,23 @@ pub(super) fn parents<'a>(members: impl Iterator<Item = &'a Path>) -> BTreeSet<&
         .collect()
 }
 
-/// The words of `options`, without the short options in `dropped`. A first word of letters, such as
-/// `xzf`, gets a dash.
+/// Splits the `options` argument into arguments for `tar`, and removes the short options whose
+/// letters are in `dropped`.
+///
+/// A first argument in the old style, such as `xzf`, gets a leading dash. `--extract` and `--get`
+/// count as `-x`.
+///
+/// Fails if `options` cannot be split.
 pub(super) fn tar_options(args: &Args, dropped: &str) -> Result<Vec<String>, ArgumentError> {
     let mut words = args.words("options")?;
-    for (at, word) in words.iter_mut().enumerate() {
+    for (index, word) in words.iter_mut().enumerate() {
         let letters = if matches!(word.as_str(), "--extract" | "--get") {
             Some("x")
         } else {
             word.strip_prefix('-')
         };
-        if let Some(letters) =
-            letters.or((at == 0).then_some(word)).filter(|it| it.chars().all(char::is_alphabetic))
-        {
+        let letters = if index == 0 { letters.or(Some(word.as_str())) } else { letters };
+        if let Some(letters) = letters.filter(|letters| letters.chars().all(char::is_alphabetic)) {
             *word = format!("-{}", letters.replace(|letter| dropped.contains(letter), ""));
         }
     }
@@ -197,6 +224,8 @@ pub(super) fn tar_options(args: &Args, dropped: &str) -> Result<Vec<String>, Arg
     Ok(words)
 }
 
+/// Builds a `tar` command that reads `archive`, with the caller's `options` except `-x`, `-v` and
+/// `-f`.
 fn tar(args: &Args, archive: &Path) -> Result<Program, ArgumentError> {
     Ok(Program::new("tar")
         .arg("--force-local")
@@ -208,16 +237,20 @@ fn unzip() -> Program {
     Program::new("unzip").env("LC_CTYPE", "C.UTF-8")
 }
 
-/// The first text of a line that is quoted as in C.
+/// Returns the first double-quoted string in `line` as a path, with its C escape sequences decoded.
+/// This is how `tar --quoting-style=c` prints names.
 pub(super) fn unquoted(line: &str) -> PathBuf {
     let mut rest = line.split_once('"').unwrap_or_default().1.as_bytes();
     let mut name = Vec::new();
     loop {
         let (byte, len) = match rest {
             [] | [b'"', ..] => return OsString::from_vec(name).into(),
+            // Three octal digits.
             [b'\\', a @ b'0'..=b'3', b, c, ..] => ((a & 7) << 6 | (b & 7) << 3 | c & 7, 4),
-            [b'\\', sign, ..] => {
-                ((7..).zip(b"abtnvfr").find(|it| it.1 == sign).map_or(*sign, |it| it.0), 2)
+            // `\a` to `\r` are the bytes 7 to 13. Any other escaped character is literal.
+            [b'\\', escaped, ..] => {
+                let control = (7..).zip(b"abtnvfr").find(|(_, letter)| *letter == escaped);
+                (control.map_or(*escaped, |(code, _)| code), 2)
             }
             [byte, ..] => (*byte, 1),
         };

@@ -1,7 +1,8 @@
-//! `archive.*`: tar and zip files, by the host's programs.
+//! The `archive.*` functions and states, which create, list and unpack tar and zip files with the
+//! host's own programs.
 //!
-//! **It refuses** rar, and in the execution functions every option that could run a command. A
-//! state may pass any: its tree is trusted.
+//! This module does not support rar. The execution functions reject every option that could make
+//! the program run a command. A state may pass any option, because the state tree is trusted.
 
 mod extracted;
 mod format;
@@ -46,10 +47,10 @@ pub(super) const FUNCTIONS: &[Function] = &[
     Function::writes("archive.zip", zip),
 ];
 
-/// Names that `trim_output: True` leaves, as in Salt.
+/// The number of file names that are returned with `trim_output: True`, as in Salt.
 const TRIMMED_NAMES: usize = 100;
 
-/// An argument that is a list, or a text with commas.
+/// Reads an argument that is either a list of names or one comma-separated string.
 fn names(args: &Args, argument: &str) -> Result<Vec<String>, ArgumentError> {
     match args.get(argument).and_then(Value::as_str) {
         Some(text) => Ok(text.split(',').map(|name| name.trim().into()).collect()),
@@ -57,45 +58,61 @@ fn names(args: &Args, argument: &str) -> Result<Vec<String>, ArgumentError> {
     }
 }
 
+/// Collects `names` into a JSON list, shortened as the `trim_output` argument requests.
+///
+/// `trim_output` is either a boolean or the maximum number of names. Zero means no limit.
 fn trimmed(args: &Args, names: impl Iterator<Item = String>) -> Result<Value, ArgumentError> {
-    let most = match args.get("trim_output").and_then(Value::as_bool) {
+    let limit = match args.get("trim_output").and_then(Value::as_bool) {
         Some(is_trimmed) => is_trimmed.then_some(TRIMMED_NAMES),
-        None => args.integer("trim_output")?.filter(|most| *most > 0),
+        None => args.integer("trim_output")?.filter(|limit| *limit > 0),
     };
-    Ok(names.take(most.unwrap_or(usize::MAX)).collect())
+    Ok(names.take(limit.unwrap_or(usize::MAX)).collect())
 }
 
-/// `sources` with patterns expanded.
+/// Returns the paths in the `sources` argument, with glob patterns expanded.
+///
+/// A relative pattern is expanded only if `cwd` is given, and its matches are relative to `cwd`. A
+/// pattern that matches nothing is returned unchanged.
 fn sources(host: &Host, args: &Args) -> Result<Vec<String>, FunctionError> {
-    let mut words = Vec::new();
+    let mut paths = Vec::new();
     for name in names(args, "sources")? {
         let base = args.text("cwd")?.filter(|_| !name.starts_with('/')).unwrap_or_default();
         let pattern = Path::new(&base).join(&name);
         let is_pattern = pattern.has_root() && name.contains(['*', '?', '[']);
-        let found = if is_pattern { host.glob(&pattern.to_string_lossy())? } else { Vec::new() };
-        words.extend(
-            found.iter().map(|path| path.strip_prefix(&base).unwrap_or(path).display().to_string()),
+        let matches = if is_pattern { host.glob(&pattern.to_string_lossy())? } else { Vec::new() };
+
+        paths.extend(
+            matches
+                .iter()
+                .map(|path| path.strip_prefix(&base).unwrap_or(path).display().to_string()),
         );
-        words.extend(found.is_empty().then_some(name));
+        if matches.is_empty() {
+            paths.push(name);
+        }
     }
-    Ok(words)
+    Ok(paths)
 }
 
-/// Runs `program` in `cwd` and as `runas`, and returns what it printed.
+/// Runs `program` in the directory of the `cwd` argument, as the user of the `runas` argument, and
+/// returns its output.
+///
+/// Fails if the program exits with an error.
 fn run(host: &HostMut, args: &Args, program: Program) -> Result<String, FunctionError> {
     let cwd = args.text("cwd")?.map(|cwd| host.path(cwd).display().to_string());
     host.run(&program.cwd(cwd).runas(args.text("runas")?))?.checked()
 }
 
+/// Runs `program` and returns its combined stdout and stderr as a list of lines.
 fn lines(host: &HostMut, args: &Args, program: Program) -> Outcomes {
     let program =
         Program { merges_output: true, output_bytes_max: host.context.output_bytes_max, ..program };
     Ok(Value::from_iter(run(host, args, program)?.lines()).into())
 }
 
+/// Implements `archive.tar`, which runs `tar` with the caller's options if all of them are allowed.
 fn tar(host: &HostMut, args: &Args) -> Outcomes {
     let options = format::tar_options(args, "f")?;
-    let long = [
+    let allowed_long_options = [
         "exclude",
         "strip-components",
         "zstd",
@@ -106,16 +123,18 @@ fn tar(host: &HostMut, args: &Args) -> Outcomes {
         "xattrs",
     ];
 
-    check_options(&options, "cxtrudvzjJaphkmoS", &long)?;
-    let has = |letters: &str| {
-        options.iter().any(|option| {
-            !option.starts_with("--") && option.contains(|letter| letters.contains(letter))
-        })
+    check_options(&options, "cxtrudvzjJaphkmoS", &allowed_long_options)?;
+    let has_any_flag = |flags: &str| {
+        options
+            .iter()
+            .any(|option| !option.starts_with("--") && option.contains(|flag| flags.contains(flag)))
     };
 
-    // With -a, the name of the archive chooses its compression.
+    // Declare how tar accesses the archive, so that its path can be checked for unsafe links. The
+    // flags -c, -r and -u write the archive. With -a, tar chooses the compression from the name of
+    // the archive, so it must be given that name.
     let tarfile = args.required_text("tarfile")?;
-    let tarfile_access = match (has("cru"), has("a")) {
+    let tarfile_access = match (has_any_flag("cru"), has_any_flag("a")) {
         (true, true) => Access::ByName,
         (true, false) => Access::Create,
         (false, _) => Access::Open,
@@ -130,13 +149,15 @@ fn tar(host: &HostMut, args: &Args) -> Outcomes {
 
     let dest = Path::new(dest.as_deref().unwrap_or_default());
 
+    // Declare the other paths that tar uses: the directories that it extracts into, or the sources
+    // that it reads. With -h, tar follows the links among the sources.
     let sources = sources(host, args)?;
-    if has("x") {
+    if has_any_flag("x") {
         let members = members_to_extract(host, args, &tarfile)?;
         let parents = format::parents(members.iter().map(PathBuf::as_path));
         tar = tar.uses(parents.into_iter().map(|parent| dest.join(parent)), Access::ByName);
-    } else if has("crud") {
-        let access = if has("h") { Access::Tree } else { Access::Entry };
+    } else if has_any_flag("crud") {
+        let access = if has_any_flag("h") { Access::Tree } else { Access::Entry };
         tar = tar.uses(sources.iter().map(|source| dest.join(source)), access);
     }
 
@@ -157,11 +178,13 @@ fn members_to_extract(
     Ok(run(host, args, list)?.lines().map(format::unquoted).collect())
 }
 
+/// Implements `archive.gzip` and `archive.gunzip`. Runs `program` on the file that the argument
+/// called `argument` names.
 fn gzip(host: &HostMut, args: &Args, program: &str, argument: &str) -> Outcomes {
     let options = args.words("options")?;
     check_options(&options, "fknNqv123456789", &["best", "fast", "force", "keep", "verbose"])?;
 
-    // With -f, gzip follows a link at the last name.
+    // With -f, gzip follows the file if it is a symlink, so the link's target must be checked too.
     let file = absolute(host, args, argument)?;
     lines(
         host,
@@ -173,6 +196,7 @@ fn gzip(host: &HostMut, args: &Args, program: &str, argument: &str) -> Outcomes 
     )
 }
 
+/// Implements `archive.zip` and `archive.cmd_zip`, which add `sources` recursively to `zip_file`.
 fn zip(host: &HostMut, args: &Args) -> Outcomes {
     let archive = absolute(host, args, "zip_file")?;
     let sources = sources(host, args)?;
@@ -183,6 +207,8 @@ fn zip(host: &HostMut, args: &Args) -> Outcomes {
     lines(host, args, zip.arg("--").args(sources))
 }
 
+/// Implements `archive.unzip` and `archive.cmd_unzip`. Unpacks `zip_file` into `dest` and returns
+/// the names of the extracted members.
 fn unzip(host: &HostMut, args: &Args) -> Outcomes {
     check_options(&args.words("options")?, "ajnoquDL", &[])?;
     let archive = host.fetch(&absolute(host, args, "zip_file")?, "")?;
@@ -204,15 +230,24 @@ fn unzip(host: &HostMut, args: &Args) -> Outcomes {
     Ok(names.into())
 }
 
+/// Implements `archive.list`, which returns the sorted names of the members of an archive.
+///
+/// With `verbose`, returns separate lists of directories, files and links instead, both for the
+/// whole archive and for its top level.
 fn list(host: &Host, args: &Args) -> Outcomes {
     let name = args.required_text("name")?;
     let format = Format::of(args, name.split('?').next().unwrap_or(&name))?;
     let mut members =
         format.members(&format.list(host, args, host.fetch(&name, args.saltenv())?.path())?)?;
+
+    // Remove the leading path components, and drop the members that have no name left.
     let stripped = args.integer("strip_components")?.unwrap_or(0);
-    members.iter_mut().for_each(|member| member.path = member.path.iter().skip(stripped).collect());
+    for member in &mut members {
+        member.path = member.path.iter().skip(stripped).collect();
+    }
     members.retain(|member| member.path.file_name().is_some());
     members.sort();
+
     if !args.flag("verbose", false)? {
         return Ok(Value::from_iter(members.iter().map(Member::name)).into());
     }

@@ -1,7 +1,7 @@
-//! `cmd.*`: commands of the host.
+//! The `cmd.*` functions, which run commands on the minion's host.
 //!
-//! **Invariants.** The command's exit code is the return's retcode; one that was killed by a signal
-//! has the signal's number, negative, as in Salt.
+//! The exit code of the command becomes the retcode of the job's return. If a signal killed the
+//! command, the retcode is the negated signal number, as in Salt.
 
 pub(crate) mod script;
 mod states;
@@ -31,7 +31,12 @@ pub(super) const FUNCTIONS: &[Function] = &[
     }),
 ];
 
-/// The words to execute: a shell with the text, or the words themselves.
+/// Returns the program and arguments to execute for the `cmd` argument.
+///
+/// A list is used unchanged. A string is passed to a shell with `-c`, or is split into arguments if
+/// `python_shell` or `shell` is false.
+///
+/// Fails if the command is empty, has an unclosed quote, or contains a zero byte.
 fn words(args: &Args) -> Result<Vec<String>, ArgumentError> {
     let words = match args.get("cmd") {
         Some(Value::Array(words)) => {
@@ -48,30 +53,31 @@ fn words(args: &Args) -> Result<Vec<String>, ArgumentError> {
         Some(_) => args.text("shell")?,
     };
 
-    let program = match (words, shell) {
-        // A list is run as it is: no shell sees it.
+    let argv = match (words, shell) {
+        // A list is executed directly, without a shell.
         (Some(words), _) => words,
         (None, Some(shell)) => vec![shell, "-c".into(), args.required_text("cmd")?],
         (None, None) => shlex::split(&args.required_text("cmd")?)
             .ok_or_else(|| ArgumentError("cmd has a quote that is not closed".into()))?,
     };
 
-    if program.first().is_none_or(String::is_empty) {
+    if argv.first().is_none_or(String::is_empty) {
         return Err(ArgumentError("cmd is empty".into()));
     }
-    if program.iter().any(|word| word.contains('\0')) {
+    if argv.iter().any(|word| word.contains('\0')) {
         return Err(ArgumentError("cmd holds a zero byte".into()));
     }
 
-    Ok(program)
+    Ok(argv)
 }
 
-/// `words` in the surroundings that the arguments ask for.
+/// Builds a [`Program`] that runs the command line `words` with the user, working directory,
+/// environment, stdin and timeout that `args` specify.
 fn program(context: &Context, args: &Args, words: Vec<String>) -> Result<Program, ArgumentError> {
     let mut env = args.texts_by_name("env")?;
-    if let Some(first) = args.filled_text("prepend_path")? {
+    if let Some(prefix) = args.filled_text("prepend_path")? {
         let rest = env.iter().rfind(|(name, _)| name == "PATH").map_or(PATH, |(_, path)| path);
-        env.push(("PATH".into(), format!("{first}:{rest}")));
+        env.push(("PATH".into(), format!("{prefix}:{rest}")));
     }
 
     Ok(Program {
@@ -90,66 +96,82 @@ fn program(context: &Context, args: &Args, words: Vec<String>) -> Result<Program
     })
 }
 
-fn returned(args: &Args, ran: &Ran, value: Value) -> Outcomes {
-    let is_ignored = args.flag("ignore_retcode", false)? && !ran.timed_out;
-    Ok(Returned { value, retcode: if is_ignored { 0 } else { ran.retcode } })
+/// Wraps `value` as the function's return, with the command's exit code as its retcode. With
+/// `ignore_retcode`, the retcode is 0 unless the command timed out.
+fn returned(args: &Args, output: &Ran, value: Value) -> Outcomes {
+    let is_ignored = args.flag("ignore_retcode", false)? && !output.timed_out;
+    Ok(Returned { value, retcode: if is_ignored { 0 } else { output.retcode } })
 }
 
-/// Turns the exit code into 0 where `success_*` or `ignore_timeout` excuses it.
-fn judged(args: &Args, ran: Ran) -> Result<Ran, ArgumentError> {
-    let says = |output: &str, argument| {
+/// Sets the exit code of a finished command to 0 if `success_retcodes`, `success_stdout` or
+/// `success_stderr` matches. For a command that timed out, only `ignore_timeout` has that effect.
+fn judged(args: &Args, finished: Ran) -> Result<Ran, ArgumentError> {
+    let contains_any = |output: &str, argument| {
         args.texts(argument).map(|texts| texts.iter().any(|text| output.contains(text)))
     };
-    let is_excused = if ran.timed_out {
+    let is_success = if finished.timed_out {
         args.flag("ignore_timeout", false)?
     } else {
-        args.texts("success_retcodes")?.contains(&ran.retcode.to_string())
-            || says(&ran.stdout, "success_stdout")?
-            || says(&ran.stderr, "success_stderr")?
+        args.texts("success_retcodes")?.contains(&finished.retcode.to_string())
+            || contains_any(&finished.stdout, "success_stdout")?
+            || contains_any(&finished.stderr, "success_stderr")?
     };
-    Ok(Ran { retcode: if is_excused { 0 } else { ran.retcode }, ..ran })
+    Ok(Ran { retcode: if is_success { 0 } else { finished.retcode }, ..finished })
 }
 
-/// Runs the program of a state or a script, whose output `hide_output` may keep out of the return.
+/// Runs the program of a `cmd` state or of `cmd.script`, and applies the `success_*` arguments to
+/// its exit code.
+///
+/// Trailing whitespace is trimmed from stdout and stderr. With `hide_output`, both are returned
+/// empty.
 fn run_judged(host: &HostMut, args: &Args, program: &Program) -> Result<Ran, FunctionError> {
     let is_hidden = args.flag("hide_output", false)?;
-    let mut ran = judged(args, host.change(|| host.wait(process::run(&host.context, program)))?)?;
-    for output in [&mut ran.stdout, &mut ran.stderr] {
+    let mut finished =
+        judged(args, host.change(|| host.wait(process::run(&host.context, program)))?)?;
+    for output in [&mut finished.stdout, &mut finished.stderr] {
         output.truncate(if is_hidden { 0 } else { output.trim_end().len() });
     }
-    Ok(ran)
+    Ok(finished)
 }
 
+/// Implements `cmd.script`: fetches a script into a temporary file and runs it. The script's
+/// arguments are interpreted by the shell only with `python_shell`.
 fn run_script(host: &HostMut, args: &Args) -> Outcomes {
     let shell = args.text("shell")?.unwrap_or_else(|| "/bin/sh".into());
     let program = host.with_login(program(&host.context, args, vec![shell, "-c".into()])?);
-    let (line, words) = if args.flag("python_shell", false)? {
+    let (shell_args, literal_args) = if args.flag("python_shell", false)? {
         (args.text("args")?.unwrap_or_default(), Vec::new())
     } else {
         (String::new(), script::arguments(args)?)
     };
+
     let file = script::write(host, &program, &script::content(host, args)?)?;
-    let ran = run_judged(host, args, &script::command(program, &file, &line, words))?;
-    returned(args, &ran, ran.to_value())
+    let output =
+        run_judged(host, args, &script::command(program, &file, &shell_args, literal_args))?;
+    returned(args, &output, output.to_value())
 }
 
+/// Implements `cmd.run` and `cmd.shell`, which return the combined stdout and stderr of a command.
 async fn run(context: Context, args: Args) -> Outcomes {
     let program = Program { merges_output: true, ..program(&context, &args, words(&args)?)? };
-    let ran = judged(&args, process::run(&context, &program).await?)?;
-    returned(&args, &ran, json!(ran.stdout))
+    let output = judged(&args, process::run(&context, &program).await?)?;
+    returned(&args, &output, json!(output.stdout))
 }
 
+/// Implements `cmd.run_all`, which returns a command's pid, exit code, stdout and stderr.
 async fn run_all(context: Context, args: Args) -> Outcomes {
-    let ran =
+    let output =
         judged(&args, process::run(&context, &program(&context, &args, words(&args)?)?).await?)?;
-    returned(&args, &ran, ran.to_value())
+    returned(&args, &output, output.to_value())
 }
 
+/// Runs a command like `cmd.run_all`, but returns only the field `key` of the result.
 async fn part(context: Context, args: Args, key: &str) -> Outcomes {
     let all = run_all(context, args).await?;
     Ok(Returned { value: all.value[key].clone(), ..all })
 }
 
+/// Implements `cmd.run_bg`, which starts a command in the background and returns its pid.
 async fn run_bg(context: Context, args: Args) -> Outcomes {
     let program = program(&context, &args, words(&args)?)?;
     if program.stdin.is_some() || program.timeout.is_some() {

@@ -1,4 +1,5 @@
-//! Scripts: fetched, perhaps rendered, and run from a temporary file that only their user can read.
+//! Support for running scripts. A script is fetched, rendered if it is a template, and run from a
+//! temporary file that only the user who runs it can read.
 
 use crate::host::{Permissions, cannot};
 use crate::paths::{TemporaryFile, UnsafePathError};
@@ -8,7 +9,10 @@ use saltern_wire::Value;
 use std::io::Write;
 use std::path::Path;
 
-/// The content of the script that `source` names.
+/// Fetches the script that the `source` argument names, and renders it if `template` is set. No
+/// hash is required if `source_hash` is absent.
+///
+/// Fails if the script cannot be fetched or rendered.
 pub(crate) fn content(host: &Host, args: &Args) -> Result<Vec<u8>, FunctionError> {
     let origin = Origin::choose(
         host,
@@ -20,10 +24,14 @@ pub(crate) fn content(host: &Host, args: &Args) -> Result<Vec<u8>, FunctionError
     }
 }
 
-/// Writes a script for the user of `program`.
+/// Writes `content` to an executable temporary file that belongs to the user who will run
+/// `program`.
 ///
-/// The script goes into `cwd`, which is the way round a `/tmp` with `noexec`. If another user could
-/// replace it there, it goes into the temporary directory.
+/// The file is created in the program's `cwd`, which lets callers avoid a `/tmp` that is mounted
+/// with `noexec`. The system's temporary directory is used if there is no absolute `cwd`, or if
+/// another user could replace the file there.
+///
+/// Fails if the file cannot be written.
 pub(super) fn write(
     host: &Host,
     program: &Program,
@@ -48,8 +56,12 @@ pub(super) fn write(
     write_into(&directory).map_err(cannot("write the script to", &directory))
 }
 
-/// The words of `args`, which is a list or a line. No shell reads them: the right to run one script
-/// is no right to run more.
+/// Returns the script's arguments from the `args` argument, which is a list or a string to split.
+///
+/// No shell interprets the arguments, because permission to run one script must not allow running
+/// other commands.
+///
+/// Fails if `args` is malformed.
 pub(super) fn arguments(args: &Args) -> Result<Vec<String>, FunctionError> {
     Ok(if args.get("args").is_some_and(Value::is_array) {
         args.texts("args")?
@@ -58,13 +70,17 @@ pub(super) fn arguments(args: &Args) -> Result<Vec<String>, FunctionError> {
     })
 }
 
-/// Lets `shell`, which ends in `-c`, run a script with `words` as they are and with `line` as the
-/// shell reads it.
+/// Completes the command `shell`, which must end in `-c`, so that it runs `script`.
+///
+/// The script receives `literal_args` unchanged, followed by `shell_args` as the shell expands it.
 pub(super) fn command(
     shell: Program,
     script: &TemporaryFile,
-    line: &str,
-    words: Vec<String>,
+    shell_args: &str,
+    literal_args: Vec<String>,
 ) -> Program {
-    shell.arg(format!(r#""$0" "$@" {line}"#)).arg(script.path().to_string_lossy()).args(words)
+    shell
+        .arg(format!(r#""$0" "$@" {shell_args}"#))
+        .arg(script.path().to_string_lossy())
+        .args(literal_args)
 }

@@ -1,5 +1,8 @@
-//! Commands as states. A look cannot know what a command changes, unless the tree names another
-//! command that tells (`test_name`).
+//! The `cmd.*` states, which run a command or a script.
+//!
+//! A check cannot determine what a command will change, so these states report that they may change
+//! something. A state can name a second command in `test_name`, which a dry run executes to find
+//! out.
 
 use super::script;
 use crate::host::without_password;
@@ -57,9 +60,10 @@ pub(crate) const STATES: &[State] = &[
     State { name: "cmd.watch", ..WAIT },
 ];
 
-/// Runs what the argument `name` says.
+/// A function that runs the command or script given by the state's `name` argument.
 type Execute = fn(&HostMut, &Args) -> Result<StateResult, FunctionError>;
 
+/// Checks the `cmd.run` state.
 fn look_at_command(host: &Host, args: &Args) -> Looked {
     look(host, args, '"', |host, args| {
         let name = command_line(args);
@@ -67,10 +71,12 @@ fn look_at_command(host: &Host, args: &Args) -> Looked {
     })
 }
 
+/// Checks the `cmd.script` state. Without `source`, the first word of `name` is the script's URL.
+/// Without `args`, the rest of `name` holds its arguments.
 fn look_at_script(host: &Host, args: &Args) -> Looked {
     look(host, args, '\'', |host, args| {
         let name = command_line(args);
-        let (source, words) = name.split_once(' ').unwrap_or((&name, ""));
+        let (source, inline_args) = name.split_once(' ').unwrap_or((&name, ""));
         let program = shell(host, args)?;
         let file = script::write(
             host,
@@ -78,16 +84,16 @@ fn look_at_script(host: &Host, args: &Args) -> Looked {
             &script::content(host, &args.clone().or("source", source))?,
         )?;
 
-        // A line of arguments is read by the shell, a list is not.
-        let (line, list) = match args.filled("args") {
+        // The shell interprets arguments that are given as a string, but not those in a list.
+        let (shell_args, literal_args) = match args.filled("args") {
             Some(Value::Array(_)) => (String::new(), args.texts("args")?),
-            given => (given.map_or_else(|| words.into(), python::text), Vec::new()),
+            given => (given.map_or_else(|| inline_args.into(), python::text), Vec::new()),
         };
-        let program = script::command(program, &file, &line, list);
+        let program = script::command(program, &file, &shell_args, literal_args);
         let report =
             execute(host, args, program, format!("Command '{}' run", without_password(&name)))?;
         if args.flag("bg", false)? {
-            // The shell may not have opened it yet.
+            // Keep the script file, because the background shell may not have opened it yet.
             file.keep();
         }
 
@@ -95,31 +101,38 @@ fn look_at_script(host: &Host, args: &Args) -> Looked {
     })
 }
 
+/// Validates a `cmd` state's arguments and returns a change that calls `execute`.
+///
+/// `quote` is the character around the command in the dry run's comment. If `stateful` has a
+/// `test_name`, a dry run executes that command instead.
 fn look(host: &Host, args: &Args, quote: char, execute: Execute) -> Looked {
     shell(host, args)?;
     let name = without_password(&command_line(args));
-    let foretold = StateResult::new(
+    let predicted = StateResult::new(
         format!("Command {quote}{name}{quote} would have been executed"),
         json!({"cmd": name}),
     );
     let test_name = args.list("stateful").iter().find_map(|option| option.get("test_name"));
 
-    let trial = test_name.map(|name| args.clone().with("name", name.clone()));
+    let dry_run_args = test_name.map(|name| args.clone().with("name", name.clone()));
     let args = args.clone();
-    let act = move |host: &HostMut| execute(host, &args);
-    match trial {
-        None => Found::unknown(foretold, act),
-        Some(trial) => Ok(Found::Unknown(
-            Change::new(foretold, act).with_trial(move |host| execute(host, &trial)),
+    let apply = move |host: &HostMut| execute(host, &args);
+    match dry_run_args {
+        None => Found::unknown(predicted, apply),
+        Some(dry_run_args) => Ok(Found::Unknown(
+            Change::new(predicted, apply).with_trial(move |host| execute(host, &dry_run_args)),
         )),
     }
 }
 
+/// Returns the state's `name` argument, or an empty string if it is not valid text.
 fn command_line(args: &Args) -> String {
     args.text("name").ok().flatten().unwrap_or_default()
 }
 
-/// `SHELL -c` in the surroundings that the arguments ask for.
+/// Builds the command `SHELL -c` with the user, directory and environment that `args` specify.
+///
+/// The shell is the `shell` argument, or else the `shell` grain, or else `/bin/sh`.
 fn shell(host: &Host, args: &Args) -> Result<Program, FunctionError> {
     args.required_text("name")?;
     let shell = args
@@ -131,17 +144,22 @@ fn shell(host: &Host, args: &Args) -> Result<Program, FunctionError> {
     Ok(host.with_login(program))
 }
 
-/// Moves `program` below another root, with `/dev`, `/proc` and `/sys` in a mount namespace that
-/// ends with it.
+/// Wraps `program` so that it runs in a chroot at `root`.
+///
+/// `/dev`, `/proc` and `/sys` are bind-mounted into the chroot. The mounts are in a private
+/// namespace, so they disappear when the program exits.
 fn chroot(mut program: Program, root: String) -> Program {
     const ENTER: &str = r#"for it in dev proc sys; do [ ! -d "$0/$it" ] || mount --rbind "/$it" "$0/$it" || exit; done; exec chroot "$@""#;
 
-    // The shell of that root runs with the permissions of `runas`, but the mounts are made as root.
+    // The shell inside the chroot runs with the permissions of `runas`, but the mounts are made as
+    // root.
     let is_root = program.runas.as_deref().is_none_or(|user| matches!(user, "root" | "0"));
     let shell_access = if is_root { Access::Execute } else { Access::ByName };
     let mount_points = ["dev", "proc", "sys"].map(|name| format!("{root}/{name}"));
     program = program.uses([&root], shell_access).uses(mount_points, Access::ByName);
 
+    // The user, group and working directory apply inside the chroot, so move them from the outer
+    // program into the wrapper's arguments.
     let owner: Vec<String> = [program.runas.take().or(Some("0".into())), program.group.take()]
         .into_iter()
         .flatten()
@@ -154,6 +172,10 @@ fn chroot(mut program: Program, root: String) -> Program {
     program
 }
 
+/// Runs `program` for a `cmd` state and returns the state's result, with `comment` as its comment.
+///
+/// With `root`, the program runs in a chroot. With `bg`, it is only started. With `stateful`, its
+/// output determines the reported changes.
 fn execute(
     host: &HostMut,
     args: &Args,
@@ -177,9 +199,11 @@ fn execute(
         ));
     }
 
-    let ran = super::run_judged(host, args, &program)?;
-    let mut report =
-        StateResult { result: Some(ran.retcode == 0), ..StateResult::new(comment, ran.to_value()) };
+    let output = super::run_judged(host, args, &program)?;
+    let mut report = StateResult {
+        result: Some(output.retcode == 0),
+        ..StateResult::new(comment, output.to_value())
+    };
     if args.get("user").is_some() && program.runas.is_none() {
         report
             .warnings
@@ -187,48 +211,57 @@ fn execute(
     }
 
     Ok(if args.filled("stateful").is_some() {
-        stateful(report, &ran.stdout, &ran.stderr)
+        stateful(report, &output.stdout, &output.stderr)
     } else {
         report
     })
 }
 
-/// Lets the command say what it changed: in a JSON object, or in a last line of `name=value` words.
+/// Rewrites `report` from the output of a `stateful` command, which reports its own changes.
+///
+/// The output must be a JSON object or end with a line of `name=value` pairs. Empty output means
+/// that nothing changed, and any other output makes the state fail.
 fn stateful(report: StateResult, stdout: &str, stderr: &str) -> StateResult {
     if stdout.is_empty() {
         return StateResult { comment: stderr.into(), changes: json!({}), ..report };
     }
 
-    let Some((changed, mut said, stdout)) = statement(stdout) else {
+    let Some((changed, mut fields, stdout)) = statement(stdout) else {
         let comment = "Failed parsing script output! Stdout must be JSON or a line of name=value \
                        pairs."
             .into();
         return StateResult { comment, ..report }.failed();
     };
 
-    let comment = said.shift_remove("comment").as_ref().map(python::text).unwrap_or_default();
+    let comment = fields.shift_remove("comment").as_ref().map(python::text).unwrap_or_default();
     for (key, value) in report.changes.as_object().into_iter().flatten() {
-        said.entry(key).or_insert_with(|| value.clone());
+        fields.entry(key).or_insert_with(|| value.clone());
     }
 
-    said.insert("stdout".into(), stdout.into());
-    StateResult { comment, changes: if changed { said.into() } else { json!({}) }, ..report }
+    fields.insert("stdout".into(), stdout.into());
+    StateResult { comment, changes: if changed { fields.into() } else { json!({}) }, ..report }
 }
 
-/// Whether the command changed something, all that it stated, and the output before that.
+/// Parses the output of a `stateful` command.
+///
+/// Returns whether the command reported a change, all the fields that it reported, and the output
+/// before those fields. Returns `None` if the output is malformed or `changed` is not a boolean.
 fn statement(stdout: &str) -> Option<(bool, Map, &str)> {
-    let (said, before): (Map, _) =
-        serde_json::from_str(stdout).ok().map(|said| (said, "")).or_else(|| {
-            let (before, last) = stdout.rsplit_once('\n').unwrap_or(("", stdout));
-            let pair = |word: &String| {
-                word.split_once('=').map(|(name, value)| (name.to_owned(), Value::from(value)))
-            };
-            Some((shlex::split(last)?.iter().map(pair).collect::<Option<_>>()?, before))
-        })?;
+    let (fields, before): (Map, &str) = if let Ok(object) = serde_json::from_str(stdout) {
+        (object, "")
+    } else {
+        let (before, last_line) = stdout.rsplit_once('\n').unwrap_or(("", stdout));
+        let mut pairs = Map::new();
+        for word in shlex::split(last_line)? {
+            let (name, value) = word.split_once('=')?;
+            pairs.insert(name.to_owned(), Value::from(value));
+        }
+        (pairs, before)
+    };
 
-    match said.get("changed").map(|changed| python::text(changed).to_lowercase()).as_deref() {
-        Some("true" | "yes" | "1") => Some((true, said, before)),
-        Some("false" | "no" | "0") | None => Some((false, said, before)),
+    match fields.get("changed").map(|changed| python::text(changed).to_lowercase()).as_deref() {
+        Some("true" | "yes" | "1") => Some((true, fields, before)),
+        Some("false" | "no" | "0") | None => Some((false, fields, before)),
         Some(_) => None,
     }
 }

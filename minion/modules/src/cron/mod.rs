@@ -1,7 +1,10 @@
-//! `cron.*`: jobs and variables in users' crontabs, through the program `crontab`.
+//! The `cron.*` functions and states, which manage jobs and environment variables in users'
+//! crontabs through the `crontab` program.
 //!
-//! **Invariants.** A crontab that could not be read is never written. A `random` time comes from
-//! the minion's id and the job: hosts differ, and `test=True` sees what a run will write.
+//! A crontab that could not be read is never written.
+//!
+//! A `random` time is derived from the minion's id and the job's command. Different hosts therefore
+//! get different times, and a dry run sees the same time that a real run will write.
 
 mod table;
 
@@ -64,7 +67,7 @@ pub(crate) const FUNCTIONS: &[Function] = &[
     Function::writes("cron.set_special", |host, args| edit(host, args, set_job)),
 ];
 
-/// The fields of a job, with the values that `random` chooses from.
+/// The names of the five time fields of a cron job, each with the range that `random` chooses from.
 const FIELDS: [(&str, RangeInclusive<u8>); 5] = [
     ("minute", 0..=59),
     ("hour", 0..=23),
@@ -73,26 +76,33 @@ const FIELDS: [(&str, RangeInclusive<u8>); 5] = [
     ("dayweek", 0..=6),
 ];
 
-/// What an edit did to a table.
+/// The effect of an edit on a crontab.
 #[derive(Clone, Copy)]
 enum Edited {
+    /// The job or variable was already there as requested.
     Present,
+    /// The job or variable was already missing.
     Absent,
     New,
     Updated,
     Removed,
 }
 
+/// A function that adds, updates or removes one job or variable in a parsed crontab.
 type Edit = fn(&Host, &mut Table, &Args) -> Result<Edited, ArgumentError>;
 
+/// Checks a `cron` state by trying `edit` on an in-memory copy of the user's crontab.
+///
+/// `noun` names the edited thing in the state's comment, such as "Cron" or "Cron env".
 fn look(host: &Host, args: &Args, noun: &str, edit: Edit) -> Looked {
     let user = user(args)?;
     let name = args.required_text("name")?.trim().to_owned();
 
-    // An earlier state may still bring cron or the user. Until then the act fails.
+    // An earlier state may still install cron or create the user, so assume an empty crontab for
+    // now. Applying the change fails if either is still missing.
     let can_exist = host.has_tool("crontab") && host.uid(&user).is_some();
     let mut table = if can_exist { Table::parse(&read(host, &user)?) } else { Table::default() };
-    let (verb, place) = match edit(host, &mut table, args)? {
+    let (verb, suffix) = match edit(host, &mut table, args)? {
         Edited::Present => return Found::as_wanted(format!("{noun} {name} already present")),
         Edited::Absent => return Found::as_wanted(format!("{noun} {name} already absent")),
         Edited::New => ("added", format!(" to {user}'s crontab")),
@@ -100,7 +110,7 @@ fn look(host: &Host, args: &Args, noun: &str, edit: Edit) -> Looked {
         Edited::Removed => ("removed", format!(" from {user}'s crontab")),
     };
 
-    let done = StateResult::new(format!("{noun} {name} {verb}{place}"), json!({user: name}));
+    let done = StateResult::new(format!("{noun} {name} {verb}{suffix}"), json!({user: name}));
     let args = args.clone();
     Found::differs(
         StateResult::new(format!("{noun} {name} is set to be {verb}"), done.changes.clone()),
@@ -108,11 +118,14 @@ fn look(host: &Host, args: &Args, noun: &str, edit: Edit) -> Looked {
     )
 }
 
+/// Reads the user's crontab, applies `edit` to it, and installs it if it changed.
+///
+/// Returns Salt's word for the outcome: "present", "absent", "new", "updated" or "removed".
 fn edit(host: &HostMut, args: &Args, edit: Edit) -> Outcomes {
     let user = user(args)?;
     let text = read(host, &user)?;
     let mut table = Table::parse(&text);
-    let answer = match edit(host, &mut table, args)? {
+    let outcome = match edit(host, &mut table, args)? {
         Edited::Present => return Ok(json!("present").into()),
         Edited::Absent => return Ok(json!("absent").into()),
         Edited::New => "new",
@@ -120,52 +133,64 @@ fn edit(host: &HostMut, args: &Args, edit: Edit) -> Outcomes {
         Edited::Removed => "removed",
     };
 
+    // Invalid UTF-8 was replaced when the crontab was read, so writing it back would corrupt it.
     if text.contains(char::REPLACEMENT_CHARACTER) {
         return Err(cannot("edit the crontab of", user)("it is no UTF-8; convert it with iconv"));
     }
 
     host.run(&crontab(host, &user).arg("-").stdin(table.text()))?.checked()?;
-    Ok(json!(answer).into())
+    Ok(json!(outcome).into())
 }
 
+/// Returns the validated `user` argument, which defaults to root.
 fn user(args: &Args) -> Result<String, ArgumentError> {
     word("user", args.text("user")?.as_deref().unwrap_or("root"), NAME_SIGNS)
 }
 
-/// Only root may name a user, even its own.
+/// Builds a `crontab` command for the crontab of `user`.
+///
+/// Only root may pass `-u`, so the option is left out when an unprivileged minion manages its own
+/// crontab.
 fn crontab(host: &Host, user: &str) -> Program {
-    let own = rustix::process::geteuid();
-    if !own.is_root() && host.uid(user) == Some(own.as_raw()) {
+    let own_uid = rustix::process::geteuid();
+    if !own_uid.is_root() && host.uid(user) == Some(own_uid.as_raw()) {
         host.tool("crontab")
     } else {
         host.tool("crontab -u").arg(user)
     }
 }
 
+/// Returns the text of the crontab of `user`, or an empty string if the user has none.
 fn read(host: &Host, user: &str) -> Result<String, FunctionError> {
-    let ran = host.query(&crontab(host, user).arg("-l"))?;
-    if ran.stderr.starts_with("no crontab for") {
+    let output = host.query(&crontab(host, user).arg("-l"))?;
+    if output.stderr.starts_with("no crontab for") {
         Ok(String::new())
     } else {
-        Ok(ran.checked()? + "\n")
+        Ok(output.checked()? + "\n")
     }
 }
 
-/// Command and identifier. A state has the command in `name`, which also identifies the job if
-/// nothing else does.
+/// Returns a cron job's command and its optional identifier from the arguments.
+///
+/// An execution function passes the command in `cmd`, and a state passes it in `name`. For a state,
+/// the command is also the default identifier.
 fn identity(args: &Args) -> Result<(String, Option<String>), ArgumentError> {
     let is_state = args.get("name").is_some();
     let command =
         line("the command", args.required_text(if is_state { "name" } else { "cmd" })?.trim())?;
     let identifier = args.filled_line("identifier")?.map(|given| given.trim().into());
-    let is_default = is_state
+
+    // An explicit `identifier: None` means no identifier, but `False` selects the default.
+    let defaults_to_command = is_state
         && args.get("identifier").map_or(!args.is_named("identifier"), |given| *given == false);
-    Ok((command.clone(), identifier.or(is_default.then_some(command))))
+    Ok((command.clone(), identifier.or(defaults_to_command.then_some(command))))
 }
 
+/// Adds the cron job that `args` describe to `table`, replacing the existing job with the same
+/// identifier or command.
 fn set_job(host: &Host, table: &mut Table, args: &Args) -> Result<Edited, ArgumentError> {
     let (command, identifier) = identity(args)?;
-    let old = table.position(&command, identifier.as_deref()).map(|at| table.jobs.remove(at));
+    let old = table.position(&command, identifier.as_deref()).map(|index| table.jobs.remove(index));
     let times = match args.filled_line("special")? {
         Some(special) => {
             vec![format!("@{}", word("special", special.trim_start_matches('@'), "_")?)]
@@ -173,65 +198,85 @@ fn set_job(host: &Host, table: &mut Table, args: &Args) -> Result<Edited, Argume
         None => times(args, old.as_ref(), &format!("{} {command}", host.context.id))?,
     };
 
-    let comment = args
-        .text("comment")?
-        .map_or_else(|| old.as_ref()?.comment.clone(), |text| table::comment(&text));
+    // Without a `comment` argument, the job keeps its existing comment.
+    let comment = match args.text("comment")? {
+        Some(text) => table::comment(&text),
+        None => old.as_ref().and_then(|old| old.comment.clone()),
+    };
     let job = Job { times, command, identifier, comment, disabled: args.flag("commented", false)? };
-    let edited =
-        old.map_or(Edited::New, |old| if old == job { Edited::Present } else { Edited::Updated });
+
+    let edited = match old {
+        None => Edited::New,
+        Some(old) if old == job => Edited::Present,
+        Some(_) => Edited::Updated,
+    };
     table.jobs.push(job);
     Ok(edited)
 }
 
-/// The five fields. A random one keeps the number that it has.
+/// Returns the five time fields of a cron job from the arguments.
+///
+/// A field given as `random` or `LOW:HIGH` keeps the number of the existing job `old` if that is in
+/// range. Otherwise, the number is derived from a hash of `seed` and the field's name.
 fn times(args: &Args, old: Option<&Job>, seed: &str) -> Result<Vec<String>, ArgumentError> {
-    let field = |(at, (name, all)): (usize, (&str, RangeInclusive<u8>))| {
+    let field = |(index, (name, full_range)): (usize, (&str, RangeInclusive<u8>))| {
         let text = args.text(name)?.unwrap_or("*".into()).trim().to_lowercase();
         let bounds = text
             .split_once(':')
             .and_then(|(low, high)| Some(low.parse().ok()?..=high.parse().ok()?));
         let Some(range) =
-            bounds.filter(|range| !range.is_empty()).or((text == "random").then_some(all))
+            bounds.filter(|range| !range.is_empty()).or((text == "random").then_some(full_range))
         else {
             return word(name, &text, "*,-/~");
         };
 
-        let kept = old
-            .and_then(|old| old.times.get(at)?.parse().ok())
+        let existing = old
+            .and_then(|old| old.times.get(index)?.parse().ok())
             .filter(|number| range.contains(number));
         let [high, low, ..] = *blake3::hash(format!("{seed} {name}").as_bytes()).as_bytes();
         let drawn = usize::from(*range.start())
             + usize::from(u16::from_be_bytes([high, low])) % range.len();
-        Ok(kept.map_or(drawn, usize::from).to_string())
+        Ok(existing.map_or(drawn, usize::from).to_string())
     };
 
     FIELDS.into_iter().enumerate().map(field).collect()
 }
 
-/// Removes the job if it has the times that are named. As in Salt, a state names `special` only.
+/// Removes the cron jobs that match the identifier or command in `args`.
+///
+/// Time fields that the caller passed by name must match too. As in Salt, the `cron.absent` state
+/// has only `special` as such a parameter.
 fn remove_job(_: &Host, table: &mut Table, args: &Args) -> Result<Edited, ArgumentError> {
     let (command, identifier) = identity(args)?;
+
+    // `special` is compared with the first field, which is the only one of a job like `@daily`.
     let mut times = Vec::new();
-    for (at, name) in FIELDS.iter().map(|(name, _)| *name).enumerate().chain([(0, "special")]) {
-        times
-            .extend(args.filled_line(name)?.filter(|_| args.is_named(name)).map(|time| (at, time)));
+    for (index, name) in FIELDS.iter().map(|(name, _)| *name).enumerate().chain([(0, "special")]) {
+        if let Some(time) = args.filled_line(name)?
+            && args.is_named(name)
+        {
+            times.push((index, time));
+        }
     }
 
-    let is_meant = |job: &mut Job| {
-        (if job.identifier.is_some() {
+    let should_remove = |job: &mut Job| {
+        let is_same_job = if job.identifier.is_some() {
             job.identifier == identifier
         } else {
             job.command == command
-        }) && times.iter().all(|(at, time)| job.times.get(*at) == Some(time))
+        };
+        is_same_job && times.iter().all(|(index, time)| job.times.get(*index) == Some(time))
     };
 
-    Ok(if table.jobs.extract_if(.., is_meant).count() == 0 {
+    Ok(if table.jobs.extract_if(.., should_remove).count() == 0 {
         Edited::Absent
     } else {
         Edited::Removed
     })
 }
 
+/// Sets the environment variable `name` to `value` in `table`, replacing all earlier assignments.
+/// An empty value is written as `""`.
 fn set_variable(host: &Host, table: &mut Table, args: &Args) -> Result<Edited, ArgumentError> {
     let variable = (
         args.word("name", "_")?,
@@ -249,16 +294,24 @@ fn set_variable(host: &Host, table: &mut Table, args: &Args) -> Result<Edited, A
     Ok(if was_set { Edited::Updated } else { Edited::New })
 }
 
+/// Removes every assignment of the environment variable `name` from `table`.
 fn remove_variable(_: &Host, table: &mut Table, args: &Args) -> Result<Edited, ArgumentError> {
     let name = args.word("name", "_")?;
     let removed = table.variables.extract_if(.., |(known, _)| *known == name).count();
     Ok(if removed == 0 { Edited::Absent } else { Edited::Removed })
 }
 
+/// Implements `cron.list_tab`, which returns a user's crontab in Salt's structure: unmanaged lines
+/// (`pre`), jobs (`crons`), `@` jobs (`special`) and variables (`env`).
 fn list_tab(host: &Host, args: &Args) -> Outcomes {
     let table = Table::parse(&read(host, &user(args)?)?);
     let describe = |job: &Job| {
-        let mut described = json!({"cmd": job.command, "identifier": job.identifier, "comment": job.comment, "commented": job.disabled});
+        let mut described = json!({
+            "cmd": job.command,
+            "identifier": job.identifier,
+            "comment": job.comment,
+            "commented": job.disabled
+        });
         for ((name, _), time) in FIELDS.into_iter().zip(&job.times) {
             described[if job.is_special() { "spec" } else { name }] = json!(time);
         }

@@ -1,4 +1,4 @@
-//! A crontab in Salt's layout, so that either program finds the other's jobs.
+//! Parses and prints a crontab in Salt's layout, so that Salt and Saltern find each other's jobs.
 //!
 //! ```text
 //!   the user's own lines
@@ -6,35 +6,46 @@
 //!   variables, then jobs with five fields, then those with `@`
 //! ```
 //!
-//! **Invariant.** No line is lost but empty ones below the mark.
+//! Parsing and printing a crontab loses no lines, except for empty lines below the marker.
 
 use crate::words::file_of;
 use std::fmt;
 
+/// The line that separates the user's own lines from the managed ones.
 const MARK: &str = "# Lines below here are managed by Salt, do not edit";
+/// The prefix of a job's identifier in the comment above the job.
 const IDENTIFIER: &str = "SALT_CRON_IDENTIFIER:";
+/// The prefix of a job that is commented out.
 const DISABLED: &str = "#DISABLED#";
 
+/// A parsed crontab.
 #[derive(Debug, Default)]
 pub(super) struct Table {
+    /// The lines above the marker, which are preserved unchanged.
     pub(super) own: Vec<String>,
+    /// The managed environment variables, as names and values.
     pub(super) variables: Vec<(String, String)>,
     pub(super) jobs: Vec<Job>,
-    /// Lines below the mark that belong to no job.
+    /// The lines below the marker that belong to no job or variable. They are printed last.
     strays: Vec<String>,
 }
 
+/// A managed job in a crontab.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(super) struct Job {
-    /// Five fields, or one such as `@daily`.
+    /// The schedule: five time fields, or a single keyword such as `@daily`.
     pub(super) times: Vec<String>,
     pub(super) command: String,
+    /// The name that identifies the job even when its command changes.
     pub(super) identifier: Option<String>,
     pub(super) comment: Option<String>,
+    /// Whether the job is commented out.
     pub(super) disabled: bool,
 }
 
 impl Table {
+    /// Parses the text of a crontab. Comment lines below the marker belong to the job that follows
+    /// them.
     pub(super) fn parse(text: &str) -> Self {
         let mut lines = text.lines();
         let own = lines.by_ref().take_while(|line| *line != MARK).map(Into::into).collect();
@@ -57,7 +68,8 @@ impl Table {
         table
     }
 
-    /// The job with this identifier, or else one without any that has this command.
+    /// Returns the index of the job with `identifier`, or else of a job that has no identifier and
+    /// runs `command`.
     pub(super) fn position(&self, command: &str, identifier: Option<&str>) -> Option<usize> {
         let identified = self
             .jobs
@@ -68,6 +80,7 @@ impl Table {
         })
     }
 
+    /// Returns the crontab as the text to install.
     pub(super) fn text(&self) -> String {
         let variables = self.variables.iter().map(|(name, value)| format!("{name}={value}"));
         let (special, timed): (Vec<&Job>, Vec<&Job>) =
@@ -86,29 +99,33 @@ impl Table {
 }
 
 impl Job {
+    /// Returns whether the job's schedule is a keyword such as `@daily`.
     pub(super) fn is_special(&self) -> bool {
         self.times.len() == 1
     }
 
+    /// Parses a job from its crontab line and the comment lines above it. Returns `None` if the
+    /// line is not a job.
     fn parse(line: &str, comments: &[&str]) -> Option<Self> {
         let mut rest = line.strip_prefix(DISABLED).unwrap_or(line);
-        let count = match rest.chars().next()? {
+        let field_count = match rest.chars().next()? {
             '@' => 1,
             '0'..='9' | '*' | '~' => 5,
             _ => return None,
         };
         let mut times = Vec::new();
-        for _ in 0..count {
-            let (field, behind) = rest.split_once([' ', '\t'])?;
+        for _ in 0..field_count {
+            let (field, remainder) = rest.split_once([' ', '\t'])?;
             times.push(field.into());
-            rest = behind.trim_start();
+            rest = remainder.trim_start();
         }
 
         let comments = comments.join("\n");
 
-        // An earlier identifier is that of a job whose line was deleted by hand.
-        let (before, named) = comments.rsplit_once(IDENTIFIER).unwrap_or((&comments, ""));
-        let (identifier, after) = named.split_at(named.find('\n').unwrap_or(named.len()));
+        // Use the last identifier. An earlier one belongs to a job whose line was deleted by hand.
+        let (before, from_identifier) = comments.rsplit_once(IDENTIFIER).unwrap_or((&comments, ""));
+        let (identifier, after) =
+            from_identifier.split_at(from_identifier.find('\n').unwrap_or(from_identifier.len()));
         Some(Self {
             times,
             command: rest.trim_end().into(),
@@ -139,7 +156,8 @@ impl fmt::Display for Job {
     }
 }
 
-/// A comment as it is read back from a crontab.
+/// Normalizes a job's comment to the form that it has when it is read back from a crontab: without
+/// `#` prefixes and surrounding whitespace. Returns `None` if nothing is left.
 pub(super) fn comment(text: &str) -> Option<String> {
     let text = file_of(text.lines().map(|line| line.trim_start_matches(['#', ' ']).trim_end()));
     Some(text.trim().to_owned()).filter(|text| !text.is_empty())

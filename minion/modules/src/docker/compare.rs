@@ -1,15 +1,15 @@
-//! Whether a container has the settings that the daemon would give a new one.
+//! Compares an existing container's settings with those that the daemon would give a new container.
 //!
-//! A setting that the state leaves out has to be the image's, or empty: taking `privileged` out of
-//! a state takes it from the container.
+//! A setting that the state omits must be empty or inherited from the image. For example, removing
+//! `privileged` from a state also removes it from the container.
 
 use super::settings::{CONFIG, HOST_CONFIG};
 use super::values::items;
 use saltern_host::python;
 use serde_json::{Value, json};
 
-/// Fields that the daemon fills by its own configuration. Only what a state says of them is
-/// compared.
+/// The container fields that the daemon fills in from its own configuration. Only the values that
+/// the state specifies for them are compared.
 const FILLED_BY_DAEMON: [&str; 9] = [
     "CgroupnsMode",
     "Hostname",
@@ -22,27 +22,34 @@ const FILLED_BY_DAEMON: [&str; 9] = [
     "Ulimits",
 ];
 
-/// What inspecting a container would show that is created from `body` and `image`.
+/// Predicts the `Config` and `HostConfig` that `docker inspect` would show for a new container.
+///
+/// `body` is the request that would create the container, and `image` is the inspected image, from
+/// which the container inherits defaults.
 pub(super) fn expected(body: &Value, image: &Value) -> Value {
     let mut config = body.clone();
     for (field, inherited) in image["Config"].as_object().into_iter().flatten() {
         match field.as_str() {
+            // Variables and maps are merged, and the request overrides the image.
             "Env" => {
                 let name =
                     |variable: &Value| python::text(variable).split('=').next().map(str::to_owned);
                 let own = items(&body[field]);
-                let mut others = items(inherited);
-                others.retain(|other| own.iter().all(|own| name(own) != name(other)));
-                config[field] = [own, others].concat().into();
+                let mut from_image = items(inherited);
+                from_image.retain(|candidate| own.iter().all(|own| name(own) != name(candidate)));
+                config[field] = [own, from_image].concat().into();
             }
             "ExposedPorts" | "Healthcheck" | "Labels" | "Volumes" => {
                 config[field] = [inherited, &body[field]]
                     .into_iter()
                     .filter_map(Value::as_object)
-                    .cloned()
                     .flatten()
+                    .map(|(key, value)| (key.clone(), value.clone()))
                     .collect();
             }
+
+            // Single values are inherited unless the request sets them. A request with an
+            // entrypoint does not inherit the image's command.
             "Cmd" if python::is_true(&body["Entrypoint"]) => {}
             "Entrypoint" if !body[field].is_null() => {}
             "Cmd" | "Entrypoint" | "StopSignal" | "User" | "WorkingDir"
@@ -57,44 +64,52 @@ pub(super) fn expected(body: &Value, image: &Value) -> Value {
     json!({"Config": config, "HostConfig": body["HostConfig"]})
 }
 
-/// The old and the new value of each field that differs, by section.
-pub(super) fn differences(found: &Value, expected: &Value) -> Value {
+/// Compares two inspected containers. Returns `{section: {field: {"old": …, "new": …}}}` for each
+/// field of `Config` and `HostConfig` that differs.
+pub(super) fn differences(actual: &Value, expected: &Value) -> Value {
     let mut changes = json!({});
-    let further =
+    let extra_fields =
         expected["HostConfig"].as_object().into_iter().flatten().map(|(field, _)| field.as_str());
     let host_fields = HOST_CONFIG
         .iter()
         .map(|setting| setting.1)
-        .chain(further)
+        .chain(extra_fields)
         .map(|field| ("HostConfig", field));
 
     for (section, field) in CONFIG.iter().map(|setting| ("Config", setting.1)).chain(host_fields) {
-        let [old, new] = [found, expected].map(|container| plain(container, section, field));
-        if !if FILLED_BY_DAEMON.contains(&field) { includes(&old, &new) } else { old == new } {
+        let [old, new] = [actual, expected].map(|container| plain(container, section, field));
+        let is_in_sync =
+            if FILLED_BY_DAEMON.contains(&field) { includes(&old, &new) } else { old == new };
+        if !is_in_sync {
             changes[section][field] =
-                json!({"old": found[section][field], "new": expected[section][field]});
+                json!({"old": actual[section][field], "new": expected[section][field]});
         }
     }
 
     changes
 }
 
-/// One spelling of a field, whichever client has created the container.
+/// Returns a field of an inspected container in a canonical form, so that equivalent settings
+/// compare equal no matter which Docker client created the container.
 fn plain(container: &Value, section: &str, field: &str) -> Value {
     let value = &container[section][field];
     let host_config = &container["HostConfig"];
 
     let texts = || items(value).into_iter().map(|item| python::text(&item));
     let entries = || value.as_object().into_iter().flatten();
-    let last = |path: &str| path.rsplit('/').next().unwrap_or_default().to_owned();
+    let basename = |path: &str| path.rsplit('/').next().unwrap_or_default().to_owned();
     essence(&match field {
+        // Order matters in these lists, so they must not be sorted.
         "Cmd" | "Entrypoint" | "Dns" | "DnsSearch" if python::is_true(value) => {
             return value.clone();
         }
+
+        // An entry with an empty value matters in these maps, so turn them into lists.
         "Labels" | "Tmpfs" | "ExposedPorts" => {
             entries().map(|(name, value)| format!("{name}={value}")).collect()
         }
         "PortBindings" => entries().map(|(port, to)| json!({"port": port, "to": to})).collect(),
+        // Only some clients also list the target of a bind mount as a volume.
         "Volumes" => {
             let binds = items(&host_config["Binds"]);
             let is_bound = |path: &str| {
@@ -102,12 +117,14 @@ fn plain(container: &Value, section: &str, field: &str) -> Value {
             };
             entries().map(|(path, _)| path.as_str()).filter(|path| !is_bound(path)).collect()
         }
-        "Links" => {
-            texts().map(|link| link.split(':').map(last).collect::<Vec<_>>().join(":")).collect()
-        }
+        "Links" => texts()
+            .map(|link| link.split(':').map(basename).collect::<Vec<_>>().join(":"))
+            .collect(),
         "CapAdd" | "CapDrop" => {
             texts().map(|name| name.to_uppercase().replace("CAP_", "")).collect()
         }
+
+        // The daemon adds `label=disable` to such containers by itself.
         "SecurityOpt"
             if host_config["Privileged"] == true
                 || host_config["PidMode"] == "host"
@@ -115,6 +132,8 @@ fn plain(container: &Value, section: &str, field: &str) -> Value {
         {
             texts().filter(|option| option != "label=disable").collect()
         }
+
+        // These values are the daemon's defaults.
         "NetworkMode" if value == "default" || value == "bridge" => Value::Null,
         "IpcMode" if value == "private" => Value::Null,
         "RestartPolicy" if value["Name"] == "no" => Value::Null,
@@ -122,9 +141,10 @@ fn plain(container: &Value, section: &str, field: &str) -> Value {
     })
 }
 
-/// Without what is empty, zero or false, and with lists in one order.
+/// Returns a copy of `value` for comparison, with lists and keys sorted. Empty, zero and false
+/// values become `null`, and are dropped from objects.
 pub(super) fn essence(value: &Value) -> Value {
-    let mut essential = if let Some(list) = value.as_array() {
+    let mut normalized = if let Some(list) = value.as_array() {
         let mut list: Vec<Value> = list.iter().map(essence).collect();
         list.sort_by_cached_key(Value::to_string);
         list.into()
@@ -137,18 +157,19 @@ pub(super) fn essence(value: &Value) -> Value {
         value.clone()
     };
 
-    essential.sort_all_objects();
-    if python::is_true(&essential) { essential } else { Value::Null }
+    normalized.sort_all_objects();
+    if python::is_true(&normalized) { normalized } else { Value::Null }
 }
 
-/// Whether `found` has all that `wanted` has.
-pub(super) fn includes(found: &Value, wanted: &Value) -> bool {
-    match wanted {
+/// Returns whether `actual` contains everything in `expected`, recursively. Objects may have extra
+/// keys, lists may have extra items, and `null` matches anything.
+pub(super) fn includes(actual: &Value, expected: &Value) -> bool {
+    match expected {
         Value::Null => true,
-        Value::Object(map) => map.iter().all(|(key, value)| includes(&found[key], value)),
+        Value::Object(map) => map.iter().all(|(key, value)| includes(&actual[key], value)),
         Value::Array(list) => {
-            list.iter().all(|item| items(found).iter().any(|other| includes(other, item)))
+            list.iter().all(|item| items(actual).iter().any(|other| includes(other, item)))
         }
-        Value::Bool(_) | Value::Number(_) | Value::String(_) => found == wanted,
+        Value::Bool(_) | Value::Number(_) | Value::String(_) => actual == expected,
     }
 }

@@ -1,7 +1,8 @@
-//! `docker_container.*`.
+//! The `docker_container.*` states.
 //!
-//! **Invariants.** A container makes way only once its successor has been created and connected,
-//! under a name of its own which the next run clears. Volumes are never removed.
+//! An existing container is removed only after its replacement has been created and connected to
+//! its networks. The replacement has a temporary name until then, and the next run deletes any
+//! leftover with that name. The volumes of an existing container are never removed.
 
 use super::daemon::{self, Daemon, id};
 use super::endpoints::Endpoints;
@@ -9,56 +10,66 @@ use super::{compare, settings};
 use saltern_host::{Args, ArgumentError, Found, FunctionError, Host, HostMut, Looked, StateResult};
 use serde_json::{Value, json};
 
-/// What a state asks of a container.
+/// The container that a `docker_container.running` state describes.
 struct Wanted {
     daemon: Daemon,
     name: String,
     image: String,
-    /// The request that creates it.
+    /// The body of the API request that creates the container.
     body: Value,
     endpoints: Endpoints,
+    /// Whether the container must be running (the `start` argument).
     starts: bool,
+    /// The number of seconds that the container gets to stop before it is killed. `None` uses the
+    /// daemon's default.
     shutdown_timeout_s: Option<u32>,
 }
 
+/// Checks the `docker_container.running` state.
+///
+/// A different image or different settings require a new container. Networks and the running status
+/// are changed on the existing container.
 pub(super) fn running(host: &Host, args: &Args) -> Looked {
-    let wanted = Wanted::read(host, args)?;
-    wanted.check_bind_sources(host)?;
-    let old = wanted.daemon.container(host, &wanted.name)?;
-    let image = wanted.daemon.image(host, &wanted.image)?;
-    let new_image = image.as_ref().map_or(wanted.image.as_str(), id);
+    let desired = Wanted::read(host, args)?;
+    desired.check_bind_sources(host)?;
+    let old = desired.daemon.container(host, &desired.name)?;
+    let image = desired.daemon.image(host, &desired.image)?;
+    let new_image = image.as_ref().map_or(desired.image.as_str(), id);
+
+    // A missing container, a different image or `force` requires a new container.
     let mut changes = json!({});
-    let mut replaces = old.as_ref().is_none_or(|old| old["Image"] != new_image);
-    if replaces {
+    let mut needs_replacement = old.as_ref().is_none_or(|old| old["Image"] != new_image);
+    if needs_replacement {
         changes["image"] = json!({"old": old.as_ref().map(|old| &old["Image"]), "new": new_image});
     } else if args.flag("force", false)? {
-        (replaces, changes["forced_update"]) = (true, json!(true));
+        needs_replacement = true;
+        changes["forced_update"] = json!(true);
     }
 
+    // Compare the settings, networks and status of an existing container.
     if let Some((old, image)) = old.as_ref().zip(image.as_ref()) {
-        let settings = compare::differences(old, &compare::expected(&wanted.body, image));
+        let settings = compare::differences(old, &compare::expected(&desired.body, image));
         if settings != json!({}) {
-            (replaces, changes["container"]) = (true, settings);
+            needs_replacement = true;
+            changes["container"] = settings;
         }
 
-        wanted
-            .endpoints
-            .differences(old)
-            .into_iter()
-            .for_each(|(network, change)| changes["networks"][network] = change);
-        if wanted.starts && status(old) != "running" {
+        for (network, change) in desired.endpoints.differences(old) {
+            changes["networks"][network] = change;
+        }
+        if desired.starts && status(old) != "running" {
             changes["state"] = json!({"old": status(old), "new": "running"});
         }
     }
 
-    let subject = format!("Container '{}'", wanted.name);
+    let subject = format!("Container '{}'", desired.name);
     if changes == json!({}) {
         return Found::as_wanted(format!("{subject} is already configured as specified"));
     }
 
     match old {
-        Some(old) if !replaces => {
-            Found::to_be(&subject, "updated", changes, move |host| wanted.keep(host, &old))
+        Some(old) if !needs_replacement => {
+            Found::to_be(&subject, "updated", changes, move |host| desired.keep(host, &old))
         }
         _ => {
             let verb = if old.is_some() { "replaced" } else { "created" };
@@ -66,10 +77,10 @@ pub(super) fn running(host: &Host, args: &Args) -> Looked {
                 StateResult::new(format!("{subject} is set to be {verb}"), changes.clone()),
                 move |host| {
                     if image.is_none() {
-                        host.execute(&wanted.daemon.client(host).args(["pull", &wanted.image]))?;
+                        host.execute(&desired.daemon.client(host).args(["pull", &desired.image]))?;
                     }
 
-                    wanted.replace(
+                    desired.replace(
                         host,
                         old.as_ref(),
                         StateResult::new(format!("{subject} has been {verb}"), changes),
@@ -80,6 +91,10 @@ pub(super) fn running(host: &Host, args: &Args) -> Looked {
     }
 }
 
+/// Checks `docker_container.running` after a watched state has changed.
+///
+/// By default, the container is replaced. If `watch_action` names a signal, that signal is sent to
+/// the container instead.
 pub(super) fn watched(host: &Host, args: &Args) -> Looked {
     let signal = args.clone().or("watch_action", "force").word("watch_action", "")?;
     if signal == "force" {
@@ -112,15 +127,16 @@ impl Wanted {
         })
     }
 
-    /// Refuses a bind mount whose source another user has redirected. The daemon would follow any
-    /// link.
+    /// Fails if the source path of a bind mount leads through a symlink that another user could
+    /// have redirected. The daemon itself would follow any link.
     fn check_bind_sources(&self, host: &Host) -> Result<(), FunctionError> {
         let binds = self.body["HostConfig"]["Binds"].as_array().into_iter().flatten();
         for source in binds
             .filter_map(|bind| bind.as_str()?.split(':').next())
             .filter(|source| source.starts_with('/'))
         {
-            // The daemon may reach what a minion that is not root cannot.
+            // Ignore permission errors, because the daemon can access paths that an unprivileged
+            // minion cannot.
             if let Err(error) = host.resolver().follow(source.as_ref())
                 && error.kind() != std::io::ErrorKind::PermissionDenied
             {
@@ -130,12 +146,18 @@ impl Wanted {
         Ok(())
     }
 
+    /// Updates the networks of an existing container, and starts it if it should be running.
     fn keep(&self, host: &HostMut, container: &Value) -> Result<(), FunctionError> {
         self.check_networks(host)?;
         self.endpoints.apply(host, &self.daemon, container)?;
         if self.starts { self.start(host, container) } else { Ok(()) }
     }
 
+    /// Creates the desired container, replaces the container `old` with it if there is one, and
+    /// starts it.
+    ///
+    /// Returns `report` with the removed and added container ids. If the new container does not
+    /// start, the returned result is marked as failed.
     fn replace(
         &self,
         host: &HostMut,
@@ -145,8 +167,8 @@ impl Wanted {
         let daemon = &self.daemon;
         let new = self.create_successor(host)?;
         if let Some(old) = old {
-            // The daemon drops settings that the kernel lacks. For these a container would be
-            // replaced at every run.
+            // The daemon silently drops settings that the kernel does not support. If only such
+            // settings differ, keep the old container, or it would be replaced on every run.
             if is_in_vain(&report.changes, old, &new) {
                 daemon.delete(host, &format!("/containers/{}?v=true", id(&new)))?;
                 self.keep(host, old)?;
@@ -167,6 +189,7 @@ impl Wanted {
             report.changes["container_id"]["removed"] = json!([id(old)]);
         }
 
+        // The name is free now, so give it to the new container.
         daemon.post(
             host,
             &format!("/containers/{}/rename?name={}", id(&new), self.name),
@@ -174,16 +197,18 @@ impl Wanted {
         )?;
         report.changes["container_id"]["added"] = id(&new).into();
 
-        // As in Salt, `start: False` still lets a container run once.
-        match (self.starts || old.is_none()).then(|| self.start(host, &new)) {
-            Some(Err(failure)) => {
-                Ok(StateResult { comment: format!("{}. {failure}", report.comment), ..report }
-                    .failed())
-            }
-            Some(Ok(())) | None => Ok(report),
+        // As in Salt, a container is started once when it is first created, even with
+        // `start: False`.
+        let should_start = self.starts || old.is_none();
+        if should_start && let Err(failure) = self.start(host, &new) {
+            let comment = format!("{}. {failure}", report.comment);
+            return Ok(StateResult { comment, ..report }.failed());
         }
+        Ok(report)
     }
 
+    /// Creates the new container under a temporary name, connects its networks, and returns its
+    /// inspected data. A leftover from an interrupted run is deleted first.
     fn create_successor(&self, host: &HostMut) -> Result<Value, FunctionError> {
         let daemon = &self.daemon;
         let name = format!("{}.saltern-new", self.name);
@@ -194,7 +219,8 @@ impl Wanted {
         self.endpoints.apply(host, daemon, &new).map(|()| new)
     }
 
-    /// The daemon would notice only when the container starts.
+    /// Fails if one of the container's networks does not exist. The daemon would report that only
+    /// when the container starts.
     fn check_networks(&self, host: &Host) -> Result<(), FunctionError> {
         for network in self.endpoints.networks() {
             let missing = || {
@@ -207,6 +233,7 @@ impl Wanted {
         Ok(())
     }
 
+    /// Starts or unpauses `container`. Fails if it should be running but has already exited.
     fn start(&self, host: &HostMut, container: &Value) -> Result<(), FunctionError> {
         let action = if status(container) == "paused" { "unpause" } else { "start" };
         self.daemon.post(host, &format!("/containers/{}/{action}", id(container)), &Value::Null)?;
@@ -223,18 +250,26 @@ impl Wanted {
     }
 }
 
-/// Whether only settings were to change, and the successor has the same as the old container in all
-/// of them.
+/// Returns whether replacing the container `old` with `new` would achieve nothing.
+///
+/// This is the case if the image is the same, the update is not forced, and the two containers
+/// agree on every setting listed in `changes`.
 fn is_in_vain(changes: &Value, old: &Value, new: &Value) -> bool {
-    let real = compare::differences(old, new);
+    let actual_differences = compare::differences(old, new);
     let is_same = |(section, fields): (&String, &Value)| {
-        fields.as_object().into_iter().flatten().all(|(field, _)| real[section][field].is_null())
+        fields
+            .as_object()
+            .into_iter()
+            .flatten()
+            .all(|(field, _)| actual_differences[section][field].is_null())
     };
     old["Image"] == new["Image"]
         && changes["forced_update"].is_null()
         && changes["container"].as_object().into_iter().flatten().all(is_same)
 }
 
+/// Checks the `docker_container.stopped` state for the container `name`, or for all of
+/// `containers`.
 pub(super) fn stopped(host: &Host, args: &Args) -> Looked {
     let daemon = Daemon::new(host, args)?;
     let timeout_s = args.integer("shutdown_timeout")?;
@@ -247,14 +282,16 @@ pub(super) fn stopped(host: &Host, args: &Args) -> Looked {
             None if args.flag("error_on_absent", true)? => {
                 return Found::lacking(format!("Container '{name}' does not exist"));
             }
-            Some(found) if status(&found) == "paused" && !args.flag("unpause", false)? => {
+            Some(container)
+                if status(&container) == "paused" && !args.flag("unpause", false)? =>
+            {
                 return Err(
                     ArgumentError(format!("'{name}' is paused: set unpause to stop it")).into()
                 );
             }
-            Some(found) if status(&found) != "stopped" => {
-                changes[name]["state"] = json!({"old": status(&found), "new": "stopped"});
-                running.push(found);
+            Some(container) if status(&container) != "stopped" => {
+                changes[name]["state"] = json!({"old": status(&container), "new": "stopped"});
+                running.push(container);
             }
             Some(_) | None => {}
         }
@@ -266,16 +303,19 @@ pub(super) fn stopped(host: &Host, args: &Args) -> Looked {
     }
 
     Found::to_be(&subject, "stopped", changes, move |host| {
-        running.iter().try_for_each(|found| stop(host, &daemon, found, timeout_s))
+        running.iter().try_for_each(|container| stop(host, &daemon, container, timeout_s))
     })
 }
 
+/// Checks the `docker_container.absent` state. A container that is not stopped is removed only with
+/// `force`.
 pub(super) fn absent(host: &Host, args: &Args) -> Looked {
-    let (daemon, name) = (Daemon::new(host, args)?, daemon::name(&args.required_text("name")?)?);
-    let Some(found) = daemon.container(host, &name)? else {
+    let daemon = Daemon::new(host, args)?;
+    let name = daemon::name(&args.required_text("name")?)?;
+    let Some(container) = daemon.container(host, &name)? else {
         return Found::as_wanted(format!("Container '{name}' does not exist"));
     };
-    if status(&found) != "stopped" && !args.flag("force", false)? {
+    if status(&container) != "stopped" && !args.flag("force", false)? {
         return Found::lacking(format!(
             "Container '{name}' has to be stopped first, or removed with force"
         ));
@@ -284,11 +324,13 @@ pub(super) fn absent(host: &Host, args: &Args) -> Looked {
     Found::to_be(
         &format!("Container '{name}'"),
         "removed",
-        json!({"removed": [id(&found)]}),
-        move |host| remove(host, &daemon, &found),
+        json!({"removed": [id(&container)]}),
+        move |host| remove(host, &daemon, &container),
     )
 }
 
+/// Returns the status of an inspected container: "running", "paused" or "restarting", and "stopped"
+/// for anything else.
 fn status(container: &Value) -> &str {
     let status = container["State"]["Status"].as_str();
     status
@@ -306,10 +348,12 @@ fn stop(
     daemon.post(host, &format!("/containers/{}/stop{query}", id(container)), &Value::Null).map(drop)
 }
 
+/// Removes a container, even if it is running. Its volumes are kept.
 fn remove(host: &HostMut, daemon: &Daemon, container: &Value) -> Result<(), FunctionError> {
     let path = format!("/containers/{}", id(container));
     match daemon.delete(host, &format!("{path}?force=true")) {
-        // With `auto_remove` the daemon is at it already. The wait fails if it has finished.
+        // With `auto_remove`, the daemon is already removing the container. Wait for that, and
+        // ignore the error that the wait returns if the removal has already finished.
         Err(failure) if failure.to_string().contains("already in progress") => {
             let _ = daemon.post(host, &format!("{path}/wait?condition=removed"), &Value::Null);
             daemon.delete(host, &path)

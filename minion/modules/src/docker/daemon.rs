@@ -1,5 +1,7 @@
-//! Requests to the daemon's socket, by the program `curl`. Their bodies hold the environments of
-//! containers, and stand on no command line.
+//! A client for the Docker daemon's API, which sends requests to its Unix socket with `curl`.
+//!
+//! Request bodies contain the environment variables of containers, which may be secret. They are
+//! therefore passed on stdin and never appear on a command line.
 
 use saltern_host::host::cannot;
 use saltern_host::words::word;
@@ -7,18 +9,24 @@ use saltern_host::{Args, ArgumentError, FunctionError, Host, HostMut, Program, p
 use serde_json::Value;
 use std::time::Duration;
 
+/// The `curl` command line. It reads more options from stdin, and prints the HTTP status on a last
+/// line after the body.
 const CURL: &str = r"curl --disable --silent --show-error --globoff --noproxy * --write-out \n%{http_code} --config -";
 
-/// How long a question may take. A change takes as long as a container may need to stop.
+/// The default timeout of a GET request. Requests that change something have no timeout, because a
+/// container may take a long time to stop.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
+/// A client for one Docker daemon.
 pub(super) struct Daemon {
     socket: String,
     timeout: Duration,
 }
 
 impl Daemon {
-    /// The one that the setting `docker.url` names, or the host's own.
+    /// Creates a client for the socket in the `docker.url` setting, or for Docker's default socket.
+    ///
+    /// Fails if the URL does not begin with `unix://`, or if `client_timeout` is malformed.
     pub(super) fn new(host: &Host, args: &Args) -> Result<Self, FunctionError> {
         let url = host
             .tree()
@@ -33,8 +41,12 @@ impl Daemon {
         Ok(Self { socket: format!("/{}", socket.trim_start_matches('/')), timeout })
     }
 
-    /// The daemon takes a name that it does not know for the beginning of an id: `db` would find
-    /// another container.
+    /// Inspects the container with this name or id. Returns `None` if there is no such container.
+    ///
+    /// The daemon treats an unknown name as an id prefix, so `db` could match an unrelated
+    /// container. Such matches are discarded.
+    ///
+    /// Fails if the daemon is unreachable or returns an error.
     pub(super) fn container(
         &self,
         host: &Host,
@@ -42,13 +54,19 @@ impl Daemon {
     ) -> Result<Option<Value>, FunctionError> {
         Ok(self
             .get(host, &format!("/containers/{name}/json"))?
-            .filter(|found| is_named(found, name)))
+            .filter(|object| is_named(object, name)))
     }
 
+    /// Inspects the network with this name or id. Returns `None` if there is no such network.
+    ///
+    /// Fails if the daemon is unreachable or returns an error.
     pub(super) fn network(&self, host: &Host, name: &str) -> Result<Option<Value>, FunctionError> {
-        Ok(self.get(host, &format!("/networks/{name}"))?.filter(|found| is_named(found, name)))
+        Ok(self.get(host, &format!("/networks/{name}"))?.filter(|object| is_named(object, name)))
     }
 
+    /// Inspects an image. Returns `None` if the daemon does not have it.
+    ///
+    /// Fails if the daemon is unreachable or returns an error.
     pub(super) fn image(
         &self,
         host: &Host,
@@ -57,12 +75,17 @@ impl Daemon {
         self.get(host, &format!("/images/{reference}/json"))
     }
 
-    /// `None` if the daemon has no such thing.
+    /// Sends a GET request and returns the response body, or `None` if the status is 404.
+    ///
+    /// Fails if the daemon is unreachable or returns any other error.
     pub(super) fn get(&self, host: &Host, path: &str) -> Result<Option<Value>, FunctionError> {
         let (status, body) = self.request(host, "GET", path, &Value::Null)?;
         (status != 404).then(|| checked(status, body)).transpose()
     }
 
+    /// Sends a POST request and returns the response body. A `null` body is not sent.
+    ///
+    /// Fails if the daemon is unreachable or returns an error.
     pub(super) fn post(
         &self,
         host: &HostMut,
@@ -72,18 +95,24 @@ impl Daemon {
         self.request(host, "POST", path, body).and_then(|(status, body)| checked(status, body))
     }
 
-    /// What is not there counts as deleted.
+    /// Sends a DELETE request. An object that does not exist counts as deleted.
+    ///
+    /// Fails if the daemon is unreachable or returns any other error.
     pub(super) fn delete(&self, host: &HostMut, path: &str) -> Result<(), FunctionError> {
         let (status, body) = self.request(host, "DELETE", path, &Value::Null)?;
         if status == 404 { Ok(()) } else { checked(status, body).map(drop) }
     }
 
-    /// Docker's own client, for what is the client's work: the credentials of registries, and the
-    /// context of a build.
+    /// Builds a `docker` command for this daemon.
+    ///
+    /// Callers use it for work that Docker does on the client side, such as finding registry
+    /// credentials and sending a build context.
     pub(super) fn client(&self, host: &Host) -> Program {
         host.tool("docker").arg(format!("--host=unix://{}", self.socket))
     }
 
+    /// Sends one HTTP request to the daemon, and returns the status code and the response body. A
+    /// body that is not JSON is returned as a string.
     fn request(
         &self,
         host: &Host,
@@ -100,16 +129,17 @@ impl Daemon {
         ]);
 
         if !body.is_null() {
-            // Within quotes, curl reads the escapes that JSON has for a text of JSON.
+            // Encode the body a second time, as a JSON string. That gives it the quotes and escapes
+            // that curl's configuration syntax expects.
             curl = curl.stdin(format!(
                 "header = \"Content-Type: application/json\"\ndata-raw = {}\n",
                 Value::from(body.to_string())
             ));
         }
 
-        let answer = host.output(&curl.timeout((method == "GET").then_some(self.timeout)));
-        let answer = answer.map_err(cannot("reach the Docker daemon at", &self.socket))?;
-        let (body, status) = answer.rsplit_once('\n').unwrap_or(("", &answer));
+        let response = host.output(&curl.timeout((method == "GET").then_some(self.timeout)));
+        let response = response.map_err(cannot("reach the Docker daemon at", &self.socket))?;
+        let (body, status) = response.rsplit_once('\n').unwrap_or(("", &response));
         Ok((
             status.parse().map_err(cannot("understand", "curl"))?,
             body.parse().unwrap_or_else(|_| body.trim().into()),
@@ -117,6 +147,8 @@ impl Daemon {
     }
 }
 
+/// Returns `body` if the HTTP status is 2xx or 304 (nothing to change), and otherwise fails with
+/// the daemon's message.
 fn checked(status: u16, body: Value) -> Result<Value, FunctionError> {
     if matches!(status, 200..300 | 304) {
         return Ok(body);
@@ -127,24 +159,32 @@ fn checked(status: u16, body: Value) -> Result<Value, FunctionError> {
     )))
 }
 
-/// Digits of an id as Docker abbreviates it.
+/// The number of hex digits in an abbreviated Docker id.
 pub(super) const SHORT_ID_LEN: usize = 12;
 
-fn is_named(found: &Value, name: &str) -> bool {
-    python::text(&found["Name"]).trim_start_matches('/') == name
-        || name.len() >= SHORT_ID_LEN && id(found).starts_with(name)
+/// Returns whether `name` is the name of the inspected container or network, or a prefix of its id
+/// with at least [`SHORT_ID_LEN`] digits.
+fn is_named(object: &Value, name: &str) -> bool {
+    python::text(&object["Name"]).trim_start_matches('/') == name
+        || name.len() >= SHORT_ID_LEN && id(object).starts_with(name)
 }
 
-pub(super) fn id(found: &Value) -> &str {
-    found["Id"].as_str().unwrap_or_default()
+/// Returns the id of an inspected container, image or network.
+pub(super) fn id(object: &Value) -> &str {
+    object["Id"].as_str().unwrap_or_default()
 }
 
-/// The name of a container or network, fit for a URL.
+/// Validates the name of a container or network, so that it is safe to use in a URL.
+///
+/// Fails if the name has characters that Docker does not allow.
 pub(super) fn name(given: &str) -> Result<String, ArgumentError> {
     word("a name in Docker", given, if given.starts_with('.') { "_-" } else { "._-" })
 }
 
-/// An image with its tag or digest, or its id, fit for a URL.
+/// Validates an image reference or id, so that it is safe to use in a URL. Appends `:latest` to a
+/// name that has no tag or digest.
+///
+/// Fails if the reference is malformed.
 pub(super) fn reference(given: &str) -> Result<String, ArgumentError> {
     let reference = word("an image", given, "._-/:@")?;
     if reference.split('/').any(|part| part.is_empty() || part.starts_with('.')) {

@@ -1,5 +1,5 @@
-//! The argument `networks`: to which networks a container is connected, with which names and
-//! addresses.
+//! The `networks` argument of `docker_container.running`. It lists the networks that a container is
+//! connected to. Docker calls each connection, with its aliases and addresses, an endpoint.
 
 use super::compare::essence;
 use super::daemon::{self, Daemon, SHORT_ID_LEN, id};
@@ -8,23 +8,29 @@ use super::values::{PAIRS, TEXT, TEXTS, items};
 use saltern_host::{Args, ArgumentError, FunctionError, HostMut, parameters, python};
 use serde_json::{Map, Value, json};
 
+/// The endpoint settings other than addresses.
 const NAMES: &[Setting] = &[
     ("aliases", "Aliases", TEXTS),
     ("links", "Links", TEXTS),
     ("driver_opt", "DriverOpts", PAIRS),
 ];
 
+/// The endpoint settings that belong in `IPAMConfig`.
 const ADDRESSES: &[Setting] = &[
     ("ipv4_address", "IPv4Address", TEXT),
     ("ipv6_address", "IPv6Address", TEXT),
     ("link_local_ips", "LinkLocalIPs", TEXTS),
 ];
 
-/// The settings of each endpoint, by network; `None` if the state leaves a container's networks
-/// alone.
+/// The desired endpoint settings of a container, by network name. Holds `None` if the state does
+/// not manage the container's networks.
 pub(super) struct Endpoints(Option<Map<String, Value>>);
 
 impl Endpoints {
+    /// Parses the `networks` argument. Each item is a network name, or a map from network names to
+    /// their settings.
+    ///
+    /// Fails if a name or a setting is malformed.
     pub(super) fn read(args: &Args) -> Result<Self, ArgumentError> {
         let Some(networks) = args.get("networks") else { return Ok(Self(None)) };
         let parameters = parameters!(
@@ -52,26 +58,33 @@ impl Endpoints {
         Ok(Self(Some(endpoints)))
     }
 
+    /// Returns the names of the desired networks.
     pub(super) fn networks(&self) -> impl Iterator<Item = &String> {
         self.0.iter().flat_map(Map::keys)
     }
 
-    /// The `old` and the `new` endpoint in each network where they differ; `null` for none.
+    /// Compares the desired endpoints with those of an inspected container.
+    ///
+    /// Returns `{"old": …, "new": …}` for each network where they differ. `null` means not
+    /// connected.
     pub(super) fn differences(&self, container: &Value) -> Map<String, Value> {
-        let Some(wanted) = &self.0 else { return Map::new() };
+        let Some(desired) = &self.0 else { return Map::new() };
         let connected =
             container["NetworkSettings"]["Networks"].as_object().into_iter().flat_map(Map::keys);
 
         let change = |network: &String| {
             let old = endpoint(container, network);
-            let new = wanted.get(network);
-            let plain = |endpoint: &Value| without_own_names(container, endpoint);
-            (old.as_ref().map(plain) != new.map(plain))
+            let new = desired.get(network);
+            let comparable = |endpoint: &Value| without_own_names(container, endpoint);
+            (old.as_ref().map(comparable) != new.map(comparable))
                 .then(|| (network.clone(), json!({"old": old, "new": new})))
         };
-        connected.chain(wanted.keys()).filter_map(change).collect()
+        connected.chain(desired.keys()).filter_map(change).collect()
     }
 
+    /// Disconnects and connects `container` until its endpoints are the desired ones.
+    ///
+    /// Fails if a request to the daemon fails.
     pub(super) fn apply(
         &self,
         host: &HostMut,
@@ -90,17 +103,21 @@ impl Endpoints {
     }
 }
 
-/// What a container has asked for in a network.
+/// Returns the settings that `container` was connected to `network` with, or `None` if it is not
+/// connected.
 pub(super) fn endpoint(container: &Value, network: &str) -> Option<Value> {
-    let found = container["NetworkSettings"]["Networks"].get(network)?;
+    let settings = container["NetworkSettings"]["Networks"].get(network)?;
     Some(tidy(
         &["Aliases", "Links", "DriverOpts", "IPAMConfig"]
             .into_iter()
-            .map(|field| (field, found[field].clone()))
+            .map(|field| (field, settings[field].clone()))
             .collect(),
     ))
 }
 
+/// Connects `container` to `network` with the settings in `endpoint`.
+///
+/// Fails if the request to the daemon fails.
 pub(super) fn connect(
     host: &HostMut,
     daemon: &Daemon,
@@ -112,6 +129,9 @@ pub(super) fn connect(
     daemon.post(host, &format!("/networks/{network}/connect"), &body).map(drop)
 }
 
+/// Disconnects `container` from `network`, by force if necessary.
+///
+/// Fails if the request to the daemon fails.
 pub(super) fn disconnect(
     host: &HostMut,
     daemon: &Daemon,
@@ -127,15 +147,21 @@ pub(super) fn disconnect(
         .map(drop)
 }
 
-/// The daemon adds a container's id and host name to its aliases.
+/// Returns `endpoint` without the aliases that the daemon adds by itself: the container's short id
+/// and its host name.
 fn without_own_names(container: &Value, endpoint: &Value) -> Value {
-    let own = [json!(id(container).get(..SHORT_ID_LEN)), container["Config"]["Hostname"].clone()];
-    let mut plain = endpoint.clone();
-    plain["Aliases"] =
-        items(&endpoint["Aliases"]).into_iter().filter(|alias| !own.contains(alias)).collect();
-    tidy(&plain)
+    let automatic =
+        [json!(id(container).get(..SHORT_ID_LEN)), container["Config"]["Hostname"].clone()];
+    let mut stripped = endpoint.clone();
+    stripped["Aliases"] = items(&endpoint["Aliases"])
+        .into_iter()
+        .filter(|alias| !automatic.contains(alias))
+        .collect();
+    tidy(&stripped)
 }
 
+/// Normalizes endpoint settings for comparison. An endpoint without settings becomes `{}`, because
+/// `null` means not connected.
 fn tidy(endpoint: &Value) -> Value {
     Some(essence(endpoint)).filter(Value::is_object).unwrap_or(json!({}))
 }

@@ -1,4 +1,5 @@
-//! `docker_image.*`. An image has changed if its name has come to stand for another id.
+//! The `docker_image.*` states. An image counts as changed if its name now refers to a different
+//! id.
 
 use super::daemon::{self, Daemon, id};
 use saltern_host::{
@@ -7,43 +8,51 @@ use saltern_host::{
 use serde_json::json;
 use std::path::Path;
 
+/// Checks the `docker_image.present` state. A missing image is pulled, built or loaded from an
+/// archive. With `force`, that is done even if the image exists.
 pub(super) fn present(host: &Host, args: &Args) -> Looked {
     let daemon = Daemon::new(host, args)?;
     let name = args.required_text("name")?;
     let reference = daemon::reference(
         &args.filled_text("tag")?.map_or(name.clone(), |tag| format!("{name}:{tag}")),
     )?;
+
+    // Choose how to get the image. Loading needs several commands, so it has no single program.
     let (verb, program) = match args.at_most_one(&["build", "load"])? {
         Some("build") => ("built", Some(build(daemon.client(host), args, &reference)?)),
         Some(_) => ("loaded", None),
         None => ("pulled", Some(daemon.client(host).args(["pull", &reference]))),
     };
+
     let old = daemon.image(host, &reference)?.map(|image| id(&image).to_owned());
     if old.is_some() && !args.flag("force", false)? {
         return Found::as_wanted(format!("Image {reference} already present"));
     }
 
-    let foretold = StateResult::new(
+    let predicted = StateResult::new(
         format!("Image {reference} is set to be {verb}"),
         json!({&reference: verb}),
     );
     let is_new = old.is_none();
 
     let args = args.clone();
-    let act = move |host: &HostMut| {
-        program.map_or_else(
-            || load(host, &daemon, &args, &reference),
-            |program| host.execute(&program),
-        )?;
+    let apply = move |host: &HostMut| {
+        match program {
+            Some(program) => host.execute(&program)?,
+            None => load(host, &daemon, &args, &reference)?,
+        }
         let new = daemon.image(host, &reference)?.map(|image| id(&image).to_owned());
         let changes =
             if new == old { json!({}) } else { json!({&reference: {"old": old, "new": new}}) };
         Ok(StateResult::new(format!("Image {reference} has been {verb}"), changes))
     };
 
-    if is_new { Found::differs(foretold, act) } else { Found::unknown(foretold, act) }
+    // For an existing image, only fetching it again shows whether its id changes.
+    if is_new { Found::differs(predicted, apply) } else { Found::unknown(predicted, apply) }
 }
 
+/// Extends the command `docker` to build the directory in the `build` argument and to tag the
+/// result as `reference`.
 fn build(docker: Program, args: &Args, reference: &str) -> Result<Program, FunctionError> {
     let options = Args::bind(
         parameters!("cache=True, rm=True, buildargs=None"),
@@ -61,7 +70,8 @@ fn build(docker: Program, args: &Args, reference: &str) -> Result<Program, Funct
         .args((!options.flag("cache", true)?).then_some("--no-cache"))
         .args((!options.flag("rm", true)?).then_some("--rm=false"));
     for (name, value) in options.texts_by_name("buildargs")? {
-        // Without a value on the command line, the client takes that of its environment.
+        // Keep the value off the command line. The Docker client then reads it from its
+        // environment.
         program = program.arg(format!("--build-arg={name}")).env(name, value);
     }
 
@@ -69,6 +79,10 @@ fn build(docker: Program, args: &Args, reference: &str) -> Result<Program, Funct
     Ok(program.uses(dockerfile, Access::ByName).arg("--").path_arg("", &dir, Access::ByName))
 }
 
+/// Loads the image archive that the `load` argument names, and makes sure that the image is tagged
+/// as `reference`.
+///
+/// Fails if the archive has no image of that name and does not hold exactly one image.
 fn load(
     host: &HostMut,
     daemon: &Daemon,
@@ -76,14 +90,14 @@ fn load(
     reference: &str,
 ) -> Result<(), FunctionError> {
     let archive = host.fetch(&args.required_text("load")?, args.saltenv())?;
-    let said = host
+    let output = host
         .run(&daemon.client(host).args(["load", "--quiet", "--input"]).path_arg(
             "",
             archive.path(),
             Access::Open,
         ))?
         .checked()?;
-    let loaded: Vec<&str> = said
+    let loaded: Vec<&str> = output
         .lines()
         .filter_map(|line| line.strip_prefix("Loaded image")?.rsplit(' ').next())
         .collect();
@@ -97,26 +111,29 @@ fn load(
     }
 }
 
+/// Checks the `docker_image.absent` state for the image `name`, or for all of `images`.
 pub(super) fn absent(host: &Host, args: &Args) -> Looked {
     let daemon = Daemon::new(host, args)?;
     let force = args.flag("force", false)?;
     let names = args.texts(if args.get("images").is_some() { "images" } else { "name" })?;
-    let mut there = Vec::new();
+    let mut existing = Vec::new();
     for name in &names {
         let reference = daemon::reference(name)?;
-        there.extend(daemon.image(host, &reference)?.map(|_| reference));
+        if daemon.image(host, &reference)?.is_some() {
+            existing.push(reference);
+        }
     }
 
-    if there.is_empty() {
+    if existing.is_empty() {
         return Found::as_wanted(format!("Image {} is not present", names.join(", ")));
     }
 
     Found::to_be(
-        &format!("Image {}", there.join(", ")),
+        &format!("Image {}", existing.join(", ")),
         "removed",
-        json!({"Tags": there}),
+        json!({"Tags": existing}),
         move |host| {
-            there.iter().try_for_each(|reference| {
+            existing.iter().try_for_each(|reference| {
                 daemon.delete(host, &format!("/images/{reference}?force={force}"))
             })
         },

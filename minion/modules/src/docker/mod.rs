@@ -1,7 +1,9 @@
-//! The states `docker_*`: containers, images and networks, through the daemon's API.
+//! The `docker_container`, `docker_image` and `docker_network` states, which use the Docker
+//! daemon's HTTP API.
 //!
-//! Salt compares a container or network with a second one that it creates, also with `test=True`.
-//! Here the look works out what the daemon would make of the arguments.
+//! To find differences, Salt creates a temporary container or network and compares it with the
+//! existing one, even with `test=True`. This module creates nothing during a check. It computes
+//! what the daemon would create from the arguments instead.
 
 mod compare;
 mod container;
@@ -15,7 +17,7 @@ mod values;
 use crate::server_state;
 use saltern_host::{Found, State, parameters};
 
-/// The states of this module.
+/// The Docker states.
 pub const STATES: &[State] = &[
     server_state!(
         "docker_container.absent",

@@ -1,8 +1,10 @@
-//! `docker_network.*`. A network cannot be changed, only replaced; if the daemon refuses the new
-//! one, the old one is made again.
+//! The `docker_network.*` states.
 //!
-//! **Caveat.** After a run that was killed in the middle of that, only containers that a state
-//! names are connected again.
+//! Docker cannot change a network's settings, so the network is removed and created again. If the
+//! daemon rejects the new settings, the old network is restored.
+//!
+//! If a run is killed during such a replacement, the list of connected containers is lost. The next
+//! run reconnects only the containers that a state names.
 
 use super::compare::{essence, includes};
 use super::daemon::{self, Daemon, id};
@@ -12,6 +14,7 @@ use super::values::{FLAG, LABELS, PAIRS, RECORD, TEXT, items};
 use saltern_host::{Args, ArgumentError, Found, FunctionError, Host, HostMut, Looked, parameters};
 use serde_json::{Value, json};
 
+/// The settings of a network.
 const SETTINGS: &[Setting] = &[
     ("attachable", "Attachable", FLAG),
     ("driver", "Driver", TEXT),
@@ -24,9 +27,11 @@ const SETTINGS: &[Setting] = &[
     ("scope", "Scope", TEXT),
 ];
 
-/// Fields to which the daemon adds. Only what a state says of them is compared.
+/// The network fields to which the daemon adds values of its own. Only the values that the state
+/// specifies for them are compared.
 const FILLED_BY_DAEMON: [&str; 3] = ["IPAM", "Options", "Scope"];
 
+/// The settings of one IP address pool.
 const POOL: &[Setting] = &[
     ("subnet", "Subnet", TEXT),
     ("iprange", "IPRange", TEXT),
@@ -34,6 +39,7 @@ const POOL: &[Setting] = &[
     ("aux_addresses", "AuxiliaryAddresses", PAIRS),
 ];
 
+/// Alternative argument names, each with the canonical name that it is an alias of.
 const ALIASES: &[(&str, &str)] = &[
     ("aux_address", "aux_addresses"),
     ("driver_opt", "options"),
@@ -42,26 +48,33 @@ const ALIASES: &[(&str, &str)] = &[
     ("ipv6", "enable_ipv6"),
 ];
 
+/// A network name and the daemon that manages the network. The network need not exist.
 struct Network {
     daemon: Daemon,
     name: String,
 }
 
+/// Checks the `docker_network.present` state. The change creates or replaces the network if its
+/// settings differ, and connects the containers that the state lists.
 pub(super) fn present(host: &Host, args: &Args) -> Looked {
     let network = Network::read(host, args)?;
     let body = settings(args)?;
     let old = network.daemon.network(host, &network.name)?;
 
     let mut changes = old.as_ref().map_or(json!({"created": true}), |old| differences(old, &body));
-    let creates = changes != json!({});
-    let mut joining = Vec::new();
+    let needs_creation = changes != json!({});
+
+    // Find the listed containers that have to be connected.
+    let mut to_connect = Vec::new();
     for name in args.items("containers")? {
-        // As in Salt, a container that is not there is passed over: its own state usually comes
-        // later.
-        let Some(found) = network.daemon.container(host, &daemon::name(&name)?)? else { continue };
-        if creates || endpoint(&found, &network.name).is_none() {
+        // As in Salt, a container that does not exist is skipped, because its own state usually
+        // runs later.
+        let Some(container) = network.daemon.container(host, &daemon::name(&name)?)? else {
+            continue;
+        };
+        if needs_creation || endpoint(&container, &network.name).is_none() {
             changes["connected"][name] = json!(true);
-            joining.push(found);
+            to_connect.push(container);
         }
     }
 
@@ -78,20 +91,22 @@ pub(super) fn present(host: &Host, args: &Args) -> Looked {
         if old.is_some() { "updated" } else { "created" },
         changes,
         move |host| match old {
-            None => network.create(host, &body).and_then(|()| network.connect(host, &joining)),
-            Some(_) if !creates => network.connect(host, &joining),
+            None => network.create(host, &body).and_then(|()| network.connect(host, &to_connect)),
+            Some(_) if !needs_creation => network.connect(host, &to_connect),
             Some(old) => {
-                let former = network.remove(host, &old)?;
-                if let Err(refusal) = network.create(host, &body) {
+                // Replace the network. If that fails, restore the old one with its containers.
+                let previously_connected = network.remove(host, &old)?;
+                if let Err(error) = network.create(host, &body) {
                     network.create(host, &old)?;
-                    return network.connect(host, &former).and(Err(refusal));
+                    return network.connect(host, &previously_connected).and(Err(error));
                 }
-                network.connect(host, if reconnects { &former } else { &joining })
+                network.connect(host, if reconnects { &previously_connected } else { &to_connect })
             }
         },
     )
 }
 
+/// Checks the `docker_network.absent` state.
 pub(super) fn absent(host: &Host, args: &Args) -> Looked {
     let network = Network::read(host, args)?;
     let subject = format!("Network '{}'", network.name);
@@ -104,10 +119,12 @@ pub(super) fn absent(host: &Host, args: &Args) -> Looked {
     })
 }
 
+/// Translates the arguments of `docker_network.present` into the network settings of Docker's API.
 fn settings(args: &Args) -> Result<Value, ArgumentError> {
     let args = &without_aliases(args, ALIASES)?.or("driver", "bridge").or("ipam_driver", "default");
     args.at_most_one(&["ipam", "ipam_pools", "subnet"])?;
 
+    // Address pools come from the top-level arguments or from the list in `ipam_pools`.
     let mut pools = Vec::from_iter(Some(fields(args, POOL)?).filter(|pool| *pool != json!({})));
     for pool in args.list("ipam_pools") {
         let parameters = parameters!(
@@ -128,13 +145,15 @@ fn settings(args: &Args) -> Result<Value, ArgumentError> {
     fields(&args.clone().or("ipam", ipam), SETTINGS)
 }
 
-fn differences(found: &Value, body: &Value) -> Value {
+/// Compares an inspected network with the desired settings in `body`. Returns
+/// `{"old": …, "new": …}` for each field that differs.
+fn differences(actual: &Value, body: &Value) -> Value {
     let differs = |field: &&str| {
-        let [old, new] = [found, body].map(|network| essence(&network[field]));
+        let [old, new] = [actual, body].map(|network| essence(&network[field]));
         if FILLED_BY_DAEMON.contains(field) { !includes(&old, &new) } else { old != new }
     };
     let changed = SETTINGS.iter().map(|setting| setting.1).filter(differs);
-    changed.map(|field| (field, json!({"old": found[field], "new": body[field]}))).collect()
+    changed.map(|field| (field, json!({"old": actual[field], "new": body[field]}))).collect()
 }
 
 impl Network {
@@ -147,12 +166,17 @@ impl Network {
 
     fn create(&self, host: &HostMut, settings: &Value) -> Result<(), FunctionError> {
         let mut body = json!({"Name": self.name, "CheckDuplicate": true});
-        SETTINGS.iter().for_each(|(_, field, _)| body[field] = settings[field].clone());
+        for (_, field, _) in SETTINGS {
+            body[field] = settings[field].clone();
+        }
         self.daemon.post(host, "/networks/create", &body).map(drop)
     }
 
-    /// Each container gets the names that it had in this network, and its address if that still
-    /// fits.
+    /// Connects `containers` to this network with the aliases and addresses that they had in it
+    /// before.
+    ///
+    /// If a container cannot be connected, it is tried again without its fixed addresses, which may
+    /// not fit the new subnet. All containers are attempted, and the first error is returned.
     fn connect(&self, host: &HostMut, containers: &[Value]) -> Result<(), FunctionError> {
         let mut outcome = Ok(());
         for container in containers {
@@ -166,9 +190,12 @@ impl Network {
         outcome
     }
 
-    /// Returns the containers that it had. Stopped ones count: they could not start with a network
-    /// that is gone.
-    fn remove(&self, host: &HostMut, found: &Value) -> Result<Vec<Value>, FunctionError> {
+    /// Disconnects all containers from the network `inspected`, deletes it, and returns those
+    /// containers.
+    ///
+    /// Stopped containers are disconnected too, because they could not start with a network that no
+    /// longer exists. Fails for Docker's built-in networks.
+    fn remove(&self, host: &HostMut, inspected: &Value) -> Result<Vec<Value>, FunctionError> {
         if matches!(self.name.as_str(), "bridge" | "host" | "none") {
             return Err(FunctionError::Failed(format!(
                 "Network '{}' is the daemon's own: change daemon.json",
@@ -186,6 +213,6 @@ impl Network {
         }
 
         members.iter().try_for_each(|member| disconnect(host, &self.daemon, &self.name, member))?;
-        self.daemon.delete(host, &format!("/networks/{}", id(found))).map(|()| members)
+        self.daemon.delete(host, &format!("/networks/{}", id(inspected))).map(|()| members)
     }
 }

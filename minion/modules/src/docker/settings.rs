@@ -1,14 +1,16 @@
-//! The arguments of `docker_container.running` as the body of the request that creates a container.
+//! Translates the arguments of `docker_container.running` into the body of the API request that
+//! creates a container.
 
 use super::values::*;
 use saltern_host::{Args, ArgumentError, parameters};
 use saltern_wire::catalog::{self, Parameter};
 use serde_json::{Value, json};
 
-/// An argument, its field in the API, and how it is written.
+/// A Docker setting: the name of the state's argument, the name of the field in Docker's API, and
+/// the parser for its value.
 pub(super) type Setting = (&'static str, &'static str, Notation);
 
-/// What an image can have too.
+/// The settings in a container's `Config` section, which an image can also have.
 pub(super) const CONFIG: &[Setting] = &[
     ("command", "Cmd", COMMAND),
     ("domainname", "Domainname", TEXT),
@@ -29,7 +31,7 @@ pub(super) const CONFIG: &[Setting] = &[
     ("working_dir", "WorkingDir", TEXT),
 ];
 
-/// What ties a container to its host.
+/// The settings in a container's `HostConfig` section, which depend on the host.
 pub(super) const HOST_CONFIG: &[Setting] = &[
     ("auto_remove", "AutoRemove", FLAG),
     ("binds", "Binds", BINDS),
@@ -93,7 +95,8 @@ pub(super) const HOST_CONFIG: &[Setting] = &[
     ("volumes_from", "VolumesFrom", TEXTS),
 ];
 
-/// Names as on Docker's command line, and the arguments that they stand for.
+/// Alternative argument names from Docker's command line, each with the canonical name that it is
+/// an alias of.
 const ALIASES: &[(&str, &str)] = &[
     ("cmd", "command"),
     ("cpuset", "cpuset_cpus"),
@@ -117,6 +120,7 @@ const ALIASES: &[(&str, &str)] = &[
     ("workdir", "working_dir"),
 ];
 
+/// The parameters of `docker_container.running` that are not in the tables of settings.
 const OWN: &[Parameter] = parameters!(
     "name, image, skip_translate=None, ignore_collisions=False, validate_ip_addrs=True, \
      force=False, watch_action='force', start=True, shutdown_timeout=None, client_timeout=60, \
@@ -125,28 +129,37 @@ const OWN: &[Parameter] = parameters!(
 
 const COUNT: usize = OWN.len() + CONFIG.len() + HOST_CONFIG.len() + ALIASES.len();
 
-/// Every setting by name in the place of Salt's `**kwargs`, so that an unknown one is refused
-/// before the run.
+/// All parameters of `docker_container.running`.
+///
+/// Salt accepts the settings through `**kwargs`. Listing each by name allows an unknown setting to
+/// be rejected before the run starts.
 pub(super) const PARAMETERS: [Parameter; COUNT] = {
     let mut all = [catalog::value("").or("None"); COUNT];
-    let mut at = 0;
 
-    let config = OWN.len();
-    let host_config = OWN.len() + CONFIG.len();
-    let aliases = COUNT - ALIASES.len();
-    while at < COUNT {
-        match at {
-            _ if at < config => all[at] = OWN[at],
-            _ if at < host_config => all[at].name = CONFIG[at - config].0,
-            _ if at < aliases => all[at].name = HOST_CONFIG[at - host_config].0,
-            _ => all[at].name = ALIASES[at - aliases].0,
+    // Concatenate the four tables by index, because iterators are not available in constants.
+    let config_start = OWN.len();
+    let host_config_start = OWN.len() + CONFIG.len();
+    let aliases_start = COUNT - ALIASES.len();
+    let mut index = 0;
+    while index < COUNT {
+        if index < config_start {
+            all[index] = OWN[index];
+        } else if index < host_config_start {
+            all[index].name = CONFIG[index - config_start].0;
+        } else if index < aliases_start {
+            all[index].name = HOST_CONFIG[index - host_config_start].0;
+        } else {
+            all[index].name = ALIASES[index - aliases_start].0;
         }
-        at += 1;
+        index += 1;
     }
 
     all
 };
 
+/// Builds the body of the API request that creates the container that `args` describe.
+///
+/// Fails if a setting is malformed or is given under two names.
 pub(super) fn container(args: &Args) -> Result<Value, ArgumentError> {
     let args = &without_aliases(args, ALIASES)?;
     let mut body = fields(args, CONFIG)?;
@@ -156,7 +169,12 @@ pub(super) fn container(args: &Args) -> Result<Value, ArgumentError> {
         host_config["LogConfig"] = log;
     }
 
-    args.mapping("host_config")?.into_iter().for_each(|(field, value)| host_config[field] = value);
+    // The `host_config` argument sets API fields directly, and overrides the other arguments.
+    for (field, value) in args.mapping("host_config")? {
+        host_config[field] = value;
+    }
+
+    // Published ports must also be exposed, and the targets of bind mounts are also volumes.
     for (port, _) in host_config["PortBindings"].as_object().into_iter().flatten() {
         body["ExposedPorts"][port] = json!({});
     }
@@ -167,6 +185,7 @@ pub(super) fn container(args: &Args) -> Result<Value, ArgumentError> {
         body["Volumes"][path] = json!({});
     }
 
+    // Like `docker run`, attach the standard streams unless the container is detached.
     if !args.flag("detach", false)? {
         let has_stdin = body["OpenStdin"] == true;
         for (field, value) in [
@@ -184,8 +203,10 @@ pub(super) fn container(args: &Args) -> Result<Value, ArgumentError> {
     Ok(body)
 }
 
-/// The fields of the arguments that are given. An error leaves the value out, which may be a
-/// password.
+/// Parses the arguments that `settings` lists, and returns an object with their API fields. Absent
+/// arguments are skipped.
+///
+/// Fails if a value is malformed. The error does not quote the value, which may be a password.
 pub(super) fn fields(args: &Args, settings: &[Setting]) -> Result<Value, ArgumentError> {
     let mut fields = json!({});
     for (argument, field, Notation(read, example)) in settings {
@@ -196,16 +217,20 @@ pub(super) fn fields(args: &Args, settings: &[Setting]) -> Result<Value, Argumen
     Ok(fields)
 }
 
+/// Returns a copy of `args` in which each argument given under an alias is also set under its
+/// canonical name.
+///
+/// Fails if both names are given, unless `ignore_collisions` is set. The canonical name wins then.
 pub(super) fn without_aliases(
     args: &Args,
     aliases: &[(&'static str, &'static str)],
 ) -> Result<Args, ArgumentError> {
-    let mut plain = args.clone();
+    let mut resolved = args.clone();
     for &(alias, name) in aliases {
         if !args.flag("ignore_collisions", false)? {
             args.at_most_one(&[alias, name])?;
         }
-        plain = plain.or(name, args.get(alias).cloned());
+        resolved = resolved.or(name, args.get(alias).cloned());
     }
-    Ok(plain)
+    Ok(resolved)
 }

@@ -1,13 +1,14 @@
-//! The notations that states have for Docker's settings, as the API wants them. Each gives `None`
-//! for what it cannot read.
+//! Parsers that convert the values in Docker states to the form that Docker's API expects. Each
+//! parser returns `None` for a malformed value.
 //!
-//! Salt's own notation and that of Docker's Python library are both read, so `skip_translate` has
-//! nothing to switch off.
+//! The parsers accept both Salt's notation and that of Docker's Python library. Salt's
+//! `skip_translate` argument therefore has no effect.
 
 use saltern_host::{python, words};
 use serde_json::{Map, Value, json};
 
-/// A reader, and an example for the message about what it cannot read.
+/// The notation of a Docker setting: a function that parses a value, and an example of a valid
+/// value for error messages.
 #[derive(Clone, Copy)]
 pub(super) struct Notation(pub(super) fn(&Value) -> Option<Value>, pub(super) &'static str);
 
@@ -46,7 +47,8 @@ pub(super) const RECORDS: Notation =
 pub(super) const HEALTHCHECK: Notation =
     Notation(healthcheck, "{test: 'true', interval: 5000000000}");
 
-/// The text `False` must not make a container privileged.
+/// Parses a boolean by the rules for state arguments, so that the string `False` does not count as
+/// true and make a container privileged.
 fn flag(value: &Value) -> Option<Value> {
     saltern_host::Args::default()
         .with("flag", value.clone())
@@ -55,6 +57,7 @@ fn flag(value: &Value) -> Option<Value> {
         .map(Into::into)
 }
 
+/// Returns a scalar as a string, or `None` for a list or a map.
 fn text(value: &Value) -> Option<String> {
     (!value.is_array() && !value.is_object()).then(|| python::text(value))
 }
@@ -63,7 +66,8 @@ fn number(text: &str) -> Option<Value> {
     text.trim().parse::<i64>().ok().map(Into::into)
 }
 
-/// A list, a text with commas, or one value.
+/// Returns the items of a list or of a comma-separated string. `null` has no items, and any other
+/// value is a single item.
 pub(super) fn items(value: &Value) -> Vec<Value> {
     match value {
         Value::Null => Vec::new(),
@@ -73,7 +77,7 @@ pub(super) fn items(value: &Value) -> Vec<Value> {
     }
 }
 
-/// Reads each text of a list. A mapping in it is a [`record`].
+/// Parses each scalar item of a list with `read`. An item that is a map is converted by [`record`].
 fn each(value: &Value, read: fn(&str) -> Option<Value>) -> Option<Value> {
     items(value)
         .iter()
@@ -81,7 +85,8 @@ fn each(value: &Value, read: fn(&str) -> Option<Value>) -> Option<Value> {
         .collect()
 }
 
-/// A mapping or a list of them, with `start_period` written as `StartPeriod`.
+/// Merges a map or a list of maps into one object, and converts the keys to Docker's style, such as
+/// `start_period` to `StartPeriod`.
 fn record(value: &Value) -> Option<Value> {
     let capitalised = |word: &str| {
         word.chars()
@@ -101,6 +106,8 @@ fn record(value: &Value) -> Option<Value> {
     )
 }
 
+/// Parses maps and strings such as `name=value` into one map of strings. A string without
+/// `separator` gets the value `default`, and is malformed if there is no default.
 fn pairs(value: &Value, separator: char, default: Option<&str>) -> Option<Map<String, Value>> {
     let mut pairs = Map::new();
     for item in items(value) {
@@ -117,6 +124,7 @@ fn pairs(value: &Value, separator: char, default: Option<&str>) -> Option<Map<St
     Some(pairs)
 }
 
+/// Parses name-value pairs and returns them as a list of strings, each joined with `separator`.
 fn joined(value: &Value, separator: char) -> Option<Value> {
     Some(
         pairs(value, separator, None)?
@@ -126,6 +134,8 @@ fn joined(value: &Value, separator: char) -> Option<Value> {
     )
 }
 
+/// Parses a command, which is a list of arguments or a string that is split as a shell would split
+/// it.
 fn command(value: &Value) -> Option<Value> {
     value
         .as_array()
@@ -133,15 +143,19 @@ fn command(value: &Value) -> Option<Value> {
         .map(Into::into)
 }
 
+/// Parses bind mounts into a list of `source:target:mode` strings. The input is such a list, or a
+/// map from each source to its target or to a map with `bind` and `mode` or `ro`.
 fn binds(value: &Value) -> Option<Value> {
     let Some(map) = value.as_object() else { return items(value).iter().map(text).collect() };
-    let bind = |(source, to): (&String, &Value)| {
-        let mode = to["mode"].as_str().unwrap_or(if to["ro"] == true { "ro" } else { "rw" });
-        Some(format!("{source}:{}:{mode}", to.as_str().or(to["bind"].as_str())?))
+    let bind = |(source, target): (&String, &Value)| {
+        let mode =
+            target["mode"].as_str().unwrap_or(if target["ro"] == true { "ro" } else { "rw" });
+        Some(format!("{source}:{}:{mode}", target.as_str().or(target["bind"].as_str())?))
     };
     map.iter().map(bind).collect()
 }
 
+/// Parses a list of absolute paths into Docker's `{path: {}}` form.
 fn volumes(value: &Value) -> Option<Value> {
     items(value)
         .iter()
@@ -149,72 +163,90 @@ fn volumes(value: &Value) -> Option<Value> {
         .collect()
 }
 
+/// Expands a port or a range such as `5000-5009` into its port numbers.
 fn range(ports: &str) -> Option<Vec<u16>> {
     let (first, last) = ports.split_once('-').unwrap_or((ports, ports));
     Some((first.parse().ok()?..=last.parse().ok()?).collect())
         .filter(|ports: &Vec<u16>| !ports.is_empty())
 }
 
-/// `5000-5001/udp` as `5000/udp` and `5001/udp`.
+/// Expands a port range with an optional protocol. For example, `5000-5001/udp` becomes `5000/udp`
+/// and `5001/udp`. The default protocol is TCP.
 fn container_ports(given: &str) -> Option<Vec<String>> {
     let (ports, protocol) = given.split_once('/').unwrap_or((given, "tcp"));
     Some(range(ports)?.iter().map(|port| format!("{port}/{}", protocol.to_lowercase())).collect())
 }
 
+/// Parses a list of ports and port ranges into Docker's `{"80/tcp": {}}` form.
 fn ports(value: &Value) -> Option<Value> {
     let ports: Vec<_> =
         items(value).iter().map(|item| container_ports(&text(item)?)).collect::<Option<_>>()?;
     Some(ports.into_iter().flatten().map(|port| (port, json!({}))).collect())
 }
 
+/// Parses published ports into Docker's `{"80/tcp": [{"HostIp": …, "HostPort": …}]}` form.
+///
+/// The input is a list of `[[address:]host_ports:]container_ports` strings, or a map from container
+/// ports to host ports.
 fn port_bindings(value: &Value) -> Option<Value> {
+    // Rewrite the map notation as a list of strings, and parse that.
     if let Some(map) = value.as_object() {
-        let written = |inner: &str, outer: &Value| match outer.get("HostPort") {
+        let as_string = |container_side: &str, host_side: &Value| match host_side.get("HostPort") {
             Some(port) => format!(
-                "{}:{}:{inner}",
-                outer["HostIp"].as_str().unwrap_or_default(),
+                "{}:{}:{container_side}",
+                host_side["HostIp"].as_str().unwrap_or_default(),
                 python::text(port)
             ),
-            None => format!("{}:{inner}", python::text(outer)),
+            None => format!("{}:{container_side}", python::text(host_side)),
         };
 
-        let all = map.iter().flat_map(|(inner, outer)| match outer {
-            Value::Null => vec![inner.clone()],
-            _ => items(outer).iter().map(|outer| written(inner, outer)).collect(),
-        });
-        return port_bindings(&all.collect());
+        let mut strings = Vec::new();
+        for (container_side, host_sides) in map {
+            if host_sides.is_null() {
+                strings.push(container_side.clone());
+            }
+            for host_side in items(host_sides) {
+                strings.push(as_string(container_side, &host_side));
+            }
+        }
+        return port_bindings(&strings.into());
     }
 
     let mut bindings = Map::new();
     for item in items(value) {
         let item = text(&item)?;
         let mut parts = item.rsplitn(3, ':');
-        let inner = container_ports(parts.next()?)?;
-        let outer = match parts.next().unwrap_or_default() {
-            "" => vec![String::new(); inner.len()],
+        let container_side = container_ports(parts.next()?)?;
+
+        // An empty host port lets Docker choose one. Two ranges must have the same length.
+        let host_side = match parts.next().unwrap_or_default() {
+            "" => vec![String::new(); container_side.len()],
             ports => range(ports)
-                .filter(|outer| outer.len() == inner.len())?
+                .filter(|host_side| host_side.len() == container_side.len())?
                 .iter()
                 .map(u16::to_string)
                 .collect(),
         };
 
-        // Some daemons listen everywhere for an address that they cannot read.
+        // Validate the address, because some daemons listen on all interfaces if it is malformed.
         let address = parts.next().unwrap_or_default().trim_matches(['[', ']']);
-        (address.is_empty() || address.parse::<std::net::IpAddr>().is_ok()).then_some(())?;
+        if !address.is_empty() && address.parse::<std::net::IpAddr>().is_err() {
+            return None;
+        }
 
-        for (inner, outer) in inner.into_iter().zip(outer) {
+        for (container_side, host_side) in container_side.into_iter().zip(host_side) {
             bindings
-                .entry(inner)
+                .entry(container_side)
                 .or_insert(json!([]))
                 .as_array_mut()?
-                .push(json!({"HostIp": address, "HostPort": outer}));
+                .push(json!({"HostIp": address, "HostPort": host_side}));
         }
     }
 
     Some(bindings.into())
 }
 
+/// Parses a restart policy, which is `name`, `name:max_retries` or a map.
 fn restart_policy(value: &Value) -> Option<Value> {
     // YAML reads `no` as false.
     let Some(policy) = (if *value == false { Some("no".into()) } else { text(value) }) else {
@@ -224,25 +256,32 @@ fn restart_policy(value: &Value) -> Option<Value> {
     Some(json!({"Name": name, "MaximumRetryCount": number(retries)?}))
 }
 
+/// Parses a resource limit of the form `name=soft[:hard]`.
 fn ulimit(item: &str) -> Option<Value> {
     let (name, limits) = item.split_once('=')?;
     let (soft, hard) = limits.split_once(':').unwrap_or((limits, limits));
     Some(json!({"Name": name, "Soft": number(soft)?, "Hard": number(hard)?}))
 }
 
+/// Parses a device of the form `host_path[:container_path[:permissions]]`.
 fn device(item: &str) -> Option<Value> {
     let mut parts = item.split(':');
-    let outer = parts.next()?;
-    let inner = parts.next().unwrap_or(outer);
+    let host_path = parts.next()?;
+    let container_path = parts.next().unwrap_or(host_path);
     let permissions = parts.next().unwrap_or("rwm");
-    Some(json!({"PathOnHost": outer, "PathInContainer": inner, "CgroupPermissions": permissions}))
+    Some(
+        json!({"PathOnHost": host_path, "PathInContainer": container_path, "CgroupPermissions": permissions}),
+    )
 }
 
+/// Parses `path:amount` into `{"Path": path, key: amount}`. The amount may have a unit such as
+/// `mb`.
 fn per_device(item: &str, key: &str) -> Option<Value> {
     let (path, amount) = item.rsplit_once(':')?;
     Some(json!({"Path": path, key: words::bytes(amount)?}))
 }
 
+/// Parses a health check. A test that is given as a string is run by a shell.
 fn healthcheck(value: &Value) -> Option<Value> {
     let mut check = record(value)?;
     if check["Test"].is_string() {

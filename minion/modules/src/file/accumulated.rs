@@ -1,22 +1,30 @@
-//! `file.accumulated`: text that states collect for a file. It lives in the run's memory, so a look
-//! may add to it.
+//! The `file.accumulated` state, which collects text for a later state that writes a file.
+//!
+//! The text is stored only in the memory of the current state run. Adding to it does not change the
+//! host, so the check phase does all the work.
 
 use crate::{Args, Found, FunctionError, Host, Looked, python};
 use saltern_wire::{Map, Value};
 use std::cell::RefCell;
 
+/// All accumulators of the current state run.
 #[derive(Default)]
 struct Accumulators(RefCell<Vec<Accumulator>>);
 
+/// A named list of text items that are collected for one file.
 #[derive(Clone, Default)]
 struct Accumulator {
     file: String,
     name: String,
-    /// IDs of the states that it is meant for.
+    /// The IDs of the states that the text is meant for.
     dependents: Vec<Value>,
     items: Vec<Value>,
 }
 
+/// Adds the state's `text` items to the accumulator called `name` for `filename`, skipping
+/// duplicates. Never reports a change.
+///
+/// Fails if no other state depends on this one, because the text would never be used.
 pub(super) fn look(host: &Host, args: &Args) -> Looked {
     let name = args.required_text("name")?;
     let file = args.required_text("filename")?;
@@ -28,18 +36,26 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
         )));
     };
 
-    let kept = host.kept::<Accumulators>();
-    let mut all = kept.0.borrow_mut();
-    let at = all.iter().position(|it| it.file == file && it.name == name).unwrap_or_else(|| {
-        all.push(Accumulator { file: file.clone(), name: name.clone(), ..Accumulator::default() });
-        all.len() - 1
-    });
-    all[at].dependents.extend_from_slice(dependents);
+    // Find the accumulator, or create it on first use.
+    let accumulators = host.kept::<Accumulators>();
+    let mut all = accumulators.0.borrow_mut();
+    let index = all
+        .iter()
+        .position(|existing| existing.file == file && existing.name == name)
+        .unwrap_or_else(|| {
+            all.push(Accumulator {
+                file: file.clone(),
+                name: name.clone(),
+                ..Accumulator::default()
+            });
+            all.len() - 1
+        });
+    all[index].dependents.extend_from_slice(dependents);
 
     let mut comment = String::new();
     for item in args.list("text") {
-        if !all[at].items.contains(item) {
-            all[at].items.push(item.clone());
+        if !all[index].items.contains(item) {
+            all[index].items.push(item.clone());
             comment = format!("Accumulator {name} for file {file} was charged by text");
         }
     }
@@ -47,23 +63,33 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
     Found::as_wanted(comment)
 }
 
+/// Returns copies of the accumulators for `file`.
 fn of(host: &Host, file: &str) -> Vec<Accumulator> {
-    host.kept::<Accumulators>().0.borrow().iter().filter(|it| it.file == file).cloned().collect()
+    host.kept::<Accumulators>()
+        .0
+        .borrow()
+        .iter()
+        .filter(|accumulator| accumulator.file == file)
+        .cloned()
+        .collect()
 }
 
-/// The variable `accumulator` for the template of a file, if anything was collected for it.
+/// Returns the name and value of the template variable `accumulator` for `file`. The value maps
+/// each accumulator's name to its items. Returns `None` if the file has no accumulators.
 pub(super) fn variable(host: &Host, file: &str) -> Option<(String, Value)> {
-    let all: Map = of(host, file).into_iter().map(|it| (it.name, it.items.into())).collect();
+    let all: Map = of(host, file)
+        .into_iter()
+        .map(|accumulator| (accumulator.name, accumulator.items.into()))
+        .collect();
     (!all.is_empty()).then(|| ("accumulator".into(), all.into()))
 }
 
-/// The lines that were collected for the state `id`, or else all for its file.
+/// Returns the lines that were accumulated in `file` for the state `id`. If no accumulator is meant
+/// for that state, returns the lines of all accumulators for the file.
 pub(super) fn lines(host: &Host, file: &str, id: Option<&Value>) -> Vec<String> {
-    let (own, others): (Vec<_>, _) =
-        of(host, file).into_iter().partition(|it| id.is_some_and(|id| it.dependents.contains(id)));
-    if own.is_empty() { others } else { own }
-        .iter()
-        .flat_map(|it| &it.items)
-        .map(python::text)
-        .collect()
+    let (own, others): (Vec<_>, _) = of(host, file)
+        .into_iter()
+        .partition(|accumulator| id.is_some_and(|id| accumulator.dependents.contains(id)));
+    let selected = if own.is_empty() { others } else { own };
+    selected.iter().flat_map(|accumulator| &accumulator.items).map(python::text).collect()
 }

@@ -1,5 +1,7 @@
-//! The arguments `attrs` (the flags of `chattr`) and `selinux` (the file's label; no rule is added
-//! to the policy).
+//! The `attrs` and `selinux` arguments of file states.
+//!
+//! `attrs` sets the flags of `chattr`. `selinux` sets the label of the file itself, and adds no
+//! rule to the SELinux policy.
 
 use crate::host::cannot;
 use crate::paths::LastLink;
@@ -9,12 +11,16 @@ use serde_json::json;
 use std::collections::BTreeSet;
 use std::path::Path;
 
-/// The flags that `chattr` can both set and take away.
+/// The file flags that `chattr` can both set and clear.
 const FLAGS: &str = "aAcCdDFijmPsStTux";
 
+/// The name of the extended attribute that holds a file's SELinux label.
 const LABEL: &str = "security.selinux";
 
-/// The flags that are asked for. `e` is the file system's own business.
+/// Returns the `chattr` flags in the `attrs` argument, or `None` if the argument is absent. The
+/// flag `e` is ignored, because the file system manages it.
+///
+/// Fails if a flag is unknown.
 pub(super) fn wanted_flags(args: &Args) -> Result<Option<BTreeSet<char>>, ArgumentError> {
     let Some(flags) = args.text("attrs")? else { return Ok(None) };
     if !flags.chars().all(|flag| flag == 'e' || FLAGS.contains(flag)) {
@@ -25,6 +31,7 @@ pub(super) fn wanted_flags(args: &Args) -> Result<Option<BTreeSet<char>>, Argume
     Ok(Some(flags.chars().filter(|flag| *flag != 'e').collect()))
 }
 
+/// Returns the `chattr` flags that `path` currently has.
 fn flags(host: &Host, path: &Path) -> Result<BTreeSet<char>, FunctionError> {
     let line = host
         .query(&Program::new("lsattr").arg("-d").path_arg("", host.path(path), Access::Entry))?
@@ -32,14 +39,15 @@ fn flags(host: &Host, path: &Path) -> Result<BTreeSet<char>, FunctionError> {
     Ok(line.chars().take_while(|flag| *flag != ' ').filter(|flag| FLAGS.contains(*flag)).collect())
 }
 
-/// The label that the file has and the one that it should have, if they differ.
+/// Returns the current and the desired SELinux label of `path`. Returns `None` if they are equal or
+/// the state has no `selinux` argument.
 fn relabelled(
     host: &Host,
     args: &Args,
     path: &Path,
 ) -> Result<Option<(String, String)>, FunctionError> {
-    let wanted = args.mapping("selinux")?;
-    if wanted.is_empty() {
+    let desired = args.mapping("selinux")?;
+    if desired.is_empty() {
         return Ok(None);
     }
 
@@ -47,24 +55,30 @@ fn relabelled(
     let len = host
         .resolver()
         .locate(path, LastLink::Keep)
-        .and_then(|place| Ok(rustix::fs::lgetxattr(place.pinned_path(), LABEL, &mut label[..])?))
+        .and_then(|location| {
+            Ok(rustix::fs::lgetxattr(location.pinned_path(), LABEL, &mut label[..])?)
+        })
         .map_err(cannot("read the SELinux label of", path))?;
     let old = String::from_utf8_lossy(&label[..len]).trim_end_matches('\0').to_owned();
+
+    // A label is `user:role:type:range`. Keep the parts that the state does not specify.
     let parts = ["seuser", "serole", "setype", "serange"].into_iter().zip(old.splitn(4, ':'));
     let new = parts
-        .map(|(key, old)| wanted.get(key).and_then(Value::as_str).unwrap_or(old))
+        .map(|(key, old)| desired.get(key).and_then(Value::as_str).unwrap_or(old))
         .collect::<Vec<_>>()
         .join(":");
     Ok((old != new).then_some((old, new)))
 }
 
-/// What has to change on an existing file.
+/// Returns the changes to the flags and the SELinux label that the existing file `path` needs.
+///
+/// Fails if an argument is malformed or the current attributes cannot be read.
 pub(super) fn changes(host: &Host, args: &Args, path: &Path) -> Result<Map, FunctionError> {
     let mut changes = Map::new();
-    if let Some(wanted) = wanted_flags(args)?
-        && wanted != flags(host, path)?
+    if let Some(desired) = wanted_flags(args)?
+        && desired != flags(host, path)?
     {
-        changes.insert("attrs".into(), String::from_iter(wanted).into());
+        changes.insert("attrs".into(), String::from_iter(desired).into());
     }
     if let Some((old, new)) = relabelled(host, args, path)? {
         changes.insert("selinux".into(), json!({"old": old, "new": new}));
@@ -72,39 +86,51 @@ pub(super) fn changes(host: &Host, args: &Args, path: &Path) -> Result<Map, Func
     Ok(changes)
 }
 
-/// Does `work` on the file and gives it its attributes. A state that manages the flags may change a
-/// file that they lock.
+/// Runs `work`, which modifies the file `path`, and then sets the file's SELinux label and flags.
+///
+/// If the state has `attrs`, all flags are cleared first, so that even an immutable file can be
+/// changed. The desired flags are set afterwards, even if `work` fails.
+///
+/// Fails if `work` fails or an attribute cannot be set.
 pub(super) fn around(
     host: &HostMut,
     args: &Args,
     path: &Path,
     work: impl FnOnce() -> Result<(), FunctionError>,
 ) -> Result<(), FunctionError> {
-    let wanted = wanted_flags(args)?;
-    if wanted.is_some() {
+    let desired = wanted_flags(args)?;
+    if desired.is_some() {
         set_flags(host, path, &BTreeSet::new())?;
     }
 
-    let done = work().and_then(|()| {
+    let result = work().and_then(|()| {
         let Some((_, new)) = relabelled(host, args, path)? else { return Ok(()) };
         let flags = rustix::fs::XattrFlags::empty();
-        host.at("label", path, |place| {
-            Ok(rustix::fs::lsetxattr(place.pinned_path(), LABEL, new.as_bytes(), flags)?)
+        host.at("label", path, |location| {
+            Ok(rustix::fs::lsetxattr(location.pinned_path(), LABEL, new.as_bytes(), flags)?)
         })
     });
-    done.and(wanted.map_or(Ok(()), |wanted| set_flags(host, path, &wanted)))
+    result.and(desired.map_or(Ok(()), |desired| set_flags(host, path, &desired)))
 }
 
-fn set_flags(host: &HostMut, path: &Path, wanted: &BTreeSet<char>) -> Result<(), FunctionError> {
+/// Runs `chattr` so that `path` has exactly the flags in `desired`. Does nothing if `path` is not a
+/// regular file.
+fn set_flags(host: &HostMut, path: &Path, desired: &BTreeSet<char>) -> Result<(), FunctionError> {
     if !host.is_file(path) {
         return Ok(());
     }
 
-    let word = |flag: &char| format!("{}{flag}", if wanted.contains(flag) { '+' } else { '-' });
-    let words: Vec<String> = flags(host, path)?.symmetric_difference(wanted).map(word).collect();
-    if !words.is_empty() {
-        host.run(&Program::new("chattr").args(words).path_arg("", host.path(path), Access::Entry))?
-            .checked()?;
+    let to_option =
+        |flag: &char| format!("{}{flag}", if desired.contains(flag) { '+' } else { '-' });
+    let options: Vec<String> =
+        flags(host, path)?.symmetric_difference(desired).map(to_option).collect();
+    if !options.is_empty() {
+        host.run(&Program::new("chattr").args(options).path_arg(
+            "",
+            host.path(path),
+            Access::Entry,
+        ))?
+        .checked()?;
     }
     Ok(())
 }

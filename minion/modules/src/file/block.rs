@@ -1,14 +1,16 @@
-//! `file.blockreplace`: the lines between two markers.
+//! The `file.blockreplace` state, which manages the lines between two markers in a file.
 
 use super::text::Backup;
 use super::{TextFile, absolute, accumulated, text};
 use crate::python::Regex;
 use crate::{Args, FunctionError, Host, Looked};
 
+/// The mutually exclusive arguments that select where a missing block is inserted.
 const PLACES: [&str; 4] =
     ["append_if_not_found", "prepend_if_not_found", "insert_before_match", "insert_after_match"];
 
-/// A block, with the line ending of its file.
+/// A managed block of text: its start marker, content and end marker, and the line ending of the
+/// file that it goes into.
 struct Block {
     start: String,
     content: String,
@@ -16,10 +18,13 @@ struct Block {
     newline: &'static str,
 }
 
+/// Checks the `file.blockreplace` state by computing the file's new text.
 pub(super) fn look(host: &Host, args: &Args) -> Looked {
     let name = absolute(host, args, "name")?;
-    let place = args.at_most_one(&PLACES)?;
+    let placement = args.at_most_one(&PLACES)?;
     let Some(file) = TextFile::read(host, args, &name)? else { return text::not_found(&name) };
+
+    // The block consists of `content`, then accumulated lines, then the text of the sources.
     let mut lines = Vec::from_iter(args.filled_text("content")?);
     lines.extend(accumulated::lines(host, &name, args.plumbing("__id__")));
     let mut content = lines.join("\n") + &text::of_sources(host, args)?.concat();
@@ -27,6 +32,7 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
         content.push('\n');
     }
 
+    // Use the line ending of the file's first line for the whole block.
     let newline = if file.text.split_once('\n').is_some_and(|(first, _)| first.ends_with('\r')) {
         "\r\n"
     } else {
@@ -45,7 +51,7 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
     let new = if file.text.contains(&block.start) {
         block.replace(&file.text)?
     } else {
-        block.insert(&file.text, args, place)?
+        block.insert(&file.text, args, placement)?
     };
     file.with_backup(Backup::BesideName)?.wanted(
         new,
@@ -55,6 +61,8 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
 }
 
 impl Block {
+    /// Returns the file text `old` with the content of every marked block replaced. Fails if a
+    /// start marker has no end marker.
     fn replace(&self, old: &str) -> Result<String, FunctionError> {
         let mut new = String::new();
         let mut is_inside = false;
@@ -62,10 +70,10 @@ impl Block {
             if !is_inside {
                 new += line;
                 is_inside = line.contains(&self.start);
-            } else if let Some(at) = line.find(&self.end) {
+            } else if let Some(offset) = line.find(&self.end) {
                 new.extend([
                     &self.content,
-                    line[at..].trim_end_matches(['\r', '\n']),
+                    line[offset..].trim_end_matches(['\r', '\n']),
                     self.newline,
                 ]);
                 is_inside = false;
@@ -82,8 +90,17 @@ impl Block {
         Ok(new)
     }
 
-    fn insert(&self, old: &str, args: &Args, place: Option<&str>) -> Result<String, FunctionError> {
-        let at = match place {
+    /// Returns the file text `old` with this block and its markers inserted.
+    ///
+    /// `placement` is the name of the argument that selects the position. Fails if there is none,
+    /// or if its pattern matches no line.
+    fn insert(
+        &self,
+        old: &str,
+        args: &Args,
+        placement: Option<&str>,
+    ) -> Result<String, FunctionError> {
+        let offset = match placement {
             None => None,
             Some("append_if_not_found") => Some(old.len()),
             Some("prepend_if_not_found") => Some(0),
@@ -95,7 +112,7 @@ impl Block {
             }
         };
 
-        let at = at.ok_or_else(|| {
+        let offset = offset.ok_or_else(|| {
             FunctionError::Failed(
                 "Cannot edit marked block. Markers were not found in file: set append_if_not_found"
                     .into(),
@@ -103,10 +120,12 @@ impl Block {
         })?;
 
         let block = [&self.start, self.newline, &self.content, &self.end, self.newline].concat();
-        Ok(text::appended(&old[..at], &block) + &old[at..])
+        Ok(text::appended(&old[..offset], &block) + &old[offset..])
     }
 }
 
+/// Returns the byte range of the first line of `text` that matches `pattern`, including its line
+/// ending.
 fn first_line(
     text: &str,
     pattern: &Regex,

@@ -1,5 +1,5 @@
-//! What a managed file is to hold: from a source, from the state itself, from pillar or grains, or
-//! serialized data.
+//! The desired content of a managed file. It comes from a source file, from the state's own
+//! arguments, from pillar or grains, or from serialized data.
 
 use super::diff::SHOWN_BYTES_MAX;
 use super::{TextFile, accumulated, ownership, text};
@@ -10,14 +10,17 @@ use saltern_wire::{Map, Value};
 use serde_json::json;
 use std::io::{self, Read};
 
-/// The wanted content of a file.
+/// The desired content of a file, either in memory or in a fetched file.
 pub(crate) enum Content {
     Bytes(Vec<u8>),
     File(Fetched),
 }
 
 impl Content {
-    /// That of a source, rendered if `template` says so.
+    /// Returns the content of the source `origin` for the managed file `name`. The source is
+    /// rendered if the `template` argument is set.
+    ///
+    /// Fails if the source cannot be fetched or rendered.
     pub(crate) fn of_source(
         host: &Host,
         args: &Args,
@@ -28,6 +31,7 @@ impl Content {
             return origin.fetch(host).map(Self::File);
         }
 
+        // The template gets the state's extra arguments and the variables that Salt provides.
         let mut variables = args.keywords().clone();
         let mode = ownership::mode(args, "mode").ok().flatten().map(|mode| format!("{mode:04o}"));
         let own = [
@@ -41,7 +45,11 @@ impl Content {
         Ok(Self::Bytes(origin.render(host, variables)?.into()))
     }
 
-    /// That of `contents`, `contents_pillar` or `contents_grains`, if one of them is given.
+    /// Returns the content given by `contents`, `contents_pillar` or `contents_grains`, or `None`
+    /// if none of them is set.
+    ///
+    /// Fails if a pillar key or grain is missing, if the content is empty and that is not allowed,
+    /// or if it cannot be rendered or encoded.
     pub(crate) fn inline(host: &Host, args: &Args) -> Result<Option<Self>, FunctionError> {
         let Some(value) = inline_value(host, args)? else { return Ok(None) };
         if value == json!([]) || !(python::is_true(&value) || args.flag("allow_empty", true)?) {
@@ -64,8 +72,12 @@ impl Content {
         Ok(Some(Self::Bytes(text::encode(args, &text)?)))
     }
 
-    /// That of `dataset` or `dataset_pillar`; `None` if it is to be merged into a file that has it
-    /// all.
+    /// Returns the data in `dataset` or `dataset_pillar`, serialized as YAML or JSON.
+    ///
+    /// With `merge_if_exists`, the data is first merged into that of the existing file `name`.
+    /// Returns `None` if the merge changes nothing.
+    ///
+    /// Fails if the data is missing, or if it cannot be parsed or serialized.
     pub(crate) fn serialized(
         host: &Host,
         args: &Args,
@@ -97,6 +109,7 @@ impl Content {
             }
         }
 
+        // The caller's `serializer_opts` override the default options of the format.
         let is_encoded = args.get("encoding").is_some();
         let defaults = match format {
             "json" => json!({"indent": 2, "sort_keys": true, "ensure_ascii": false}),
@@ -108,6 +121,9 @@ impl Content {
         Ok(Some(Self::Bytes(text::encode(args, &(python::text(&text) + "\n"))?)))
     }
 
+    /// Returns a reader for the content.
+    ///
+    /// Fails if the fetched file cannot be opened.
     pub(super) fn open(&self) -> Result<Box<dyn Read + '_>, FunctionError> {
         Ok(match self {
             Self::Bytes(bytes) => Box::new(bytes.as_slice()),
@@ -115,25 +131,31 @@ impl Content {
         })
     }
 
-    /// Compares it with `old` piece by piece. If they differ: as much of both as a difference is
-    /// shown of, and a byte more.
+    /// Compares this content with the reader `old`, one chunk at a time. Returns `None` if they are
+    /// equal.
+    ///
+    /// Otherwise, returns the beginnings of the old and the new content, for the diff. Each has at
+    /// most `SHOWN_BYTES_MAX + 1` bytes, so that the caller can detect a file that is too large to
+    /// show.
+    ///
+    /// Fails if either cannot be read. `name` is the file name for that error.
     pub(super) fn differs_from(
         &self,
         mut old: impl Read,
         name: &str,
     ) -> Result<Option<[Vec<u8>; 2]>, FunctionError> {
         let mut new = self.open()?;
-        let mut next = || -> io::Result<[Vec<u8>; 2]> {
-            let mut pieces = [Vec::new(), Vec::new()];
-            old.by_ref().take(SHOWN_BYTES_MAX + 1).read_to_end(&mut pieces[0])?;
-            new.by_ref().take(SHOWN_BYTES_MAX + 1).read_to_end(&mut pieces[1])?;
-            Ok(pieces)
+        let mut next_chunks = || -> io::Result<[Vec<u8>; 2]> {
+            let mut chunks = [Vec::new(), Vec::new()];
+            old.by_ref().take(SHOWN_BYTES_MAX + 1).read_to_end(&mut chunks[0])?;
+            new.by_ref().take(SHOWN_BYTES_MAX + 1).read_to_end(&mut chunks[1])?;
+            Ok(chunks)
         };
 
-        let first = next().map_err(cannot("compare", name))?;
+        let first = next_chunks().map_err(cannot("compare", name))?;
         let mut is_equal = first[0] == first[1];
         while is_equal {
-            let [old, new] = next().map_err(cannot("compare", name))?;
+            let [old, new] = next_chunks().map_err(cannot("compare", name))?;
             if old.is_empty() && new.is_empty() {
                 return Ok(None);
             }
@@ -144,6 +166,8 @@ impl Content {
     }
 }
 
+/// Returns the value that `contents_pillar` or `contents_grains` refers to, or else the `contents`
+/// argument. The values of several keys are joined with newlines.
 fn inline_value(host: &Host, args: &Args) -> Result<Option<Value>, FunctionError> {
     let delimiter = args.filled_text("contents_delimiter")?.unwrap_or_else(|| ":".into());
     let mut values = Vec::new();
@@ -151,6 +175,7 @@ fn inline_value(host: &Host, args: &Args) -> Result<Option<Value>, FunctionError
         values.push(present("Pillar", &key, host.tree().pillar(&key, &delimiter)?)?);
     }
 
+    // Look up each nested grain by converting its key to a JSON pointer.
     for key in args.texts("contents_grains")? {
         let pointer: String = key
             .split(&delimiter)
@@ -166,6 +191,8 @@ fn inline_value(host: &Host, args: &Args) -> Result<Option<Value>, FunctionError
     })
 }
 
+/// Returns `value`, or fails if it is `null`. `kind` and `key` name the pillar key or grain in the
+/// error.
 fn present(kind: &str, key: &str, value: Value) -> Result<Value, FunctionError> {
     if value.is_null() {
         Err(FunctionError::Failed(format!("{kind} {key} does not exist")))
@@ -174,15 +201,17 @@ fn present(kind: &str, key: &str, value: Value) -> Result<Value, FunctionError> 
     }
 }
 
-fn merged(under: Value, over: Value) -> Value {
-    match (under, over) {
-        (Value::Object(mut under), Value::Object(over)) => {
-            for (key, value) in over {
-                let slot = under.entry(key).or_insert(Value::Null);
+/// Merges `overlay` into `base`. Objects are merged recursively, and in all other cases `overlay`
+/// wins.
+fn merged(base: Value, overlay: Value) -> Value {
+    match (base, overlay) {
+        (Value::Object(mut base), Value::Object(overlay)) => {
+            for (key, value) in overlay {
+                let slot = base.entry(key).or_insert(Value::Null);
                 *slot = merged(slot.take(), value);
             }
-            under.into()
+            base.into()
         }
-        (_, over) => over,
+        (_, overlay) => overlay,
     }
 }

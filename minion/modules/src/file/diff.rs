@@ -1,18 +1,22 @@
-//! How a change of content is shown, and whether it matters to the states that watch it.
+//! Formats the diff of a file's content, and decides whether a difference counts as a change for
+//! the states that watch the file.
 
 use crate::{Args, ArgumentError};
 use similar::TextDiff;
 use similar::udiff::UnifiedHunkHeader;
 use std::time::Duration;
 
-/// Bytes of a file beyond which no difference is shown: it has to fit into a return with all the
-/// others.
+/// The size in bytes of the largest file for which a diff is shown. All diffs of a state run must
+/// fit into one job return.
 pub(super) const SHOWN_BYTES_MAX: u64 = 1 << 20;
 
-/// After this time a longer difference will do.
+/// The time limit for finding a minimal diff. After it, a longer diff is accepted.
 const SEARCH_TIME_MAX: Duration = Duration::from_secs(2);
 
-/// The difference as a state with `show_changes` reports it.
+/// Returns the unified diff between `old` and `new` for a state's changes. Returns a short
+/// placeholder instead if `show_changes` is false, or if either content is binary or too large.
+///
+/// Fails if `show_changes` is not a boolean.
 pub(super) fn shown(args: &Args, old: &[u8], new: &[u8]) -> Result<String, ArgumentError> {
     let text = |bytes| str::from_utf8(bytes).ok().filter(|text| !text.contains('\0'));
     Ok(match (text(old), text(new)) {
@@ -29,6 +33,7 @@ fn is_large(content: &[u8]) -> bool {
     content.len() as u64 > SHOWN_BYTES_MAX
 }
 
+/// Returns a unified diff with three lines of context and without file names.
 fn unified(old: &str, new: &str) -> String {
     let diff = TextDiff::configure().timeout(SEARCH_TIME_MAX).diff_lines(old, new);
     let mut text = String::from("--- \n+++ \n");
@@ -40,25 +45,33 @@ fn unified(old: &str, new: &str) -> String {
     text
 }
 
-/// Whether the contents differ only in what `ignore_ordering`, `ignore_whitespace` and
-/// `ignore_comment_characters` name.
+/// Returns whether `old` and `new` differ only in ways that the arguments `ignore_ordering`,
+/// `ignore_whitespace` and `ignore_comment_characters` ignore.
+///
+/// Returns false if none of these is set, or if either content is too large or is not UTF-8.
+///
+/// Fails if one of the arguments is malformed.
 pub(super) fn is_ignored(args: &Args, old: &[u8], new: &[u8]) -> Result<bool, ArgumentError> {
-    let ordering = args.flag("ignore_ordering", false)?;
-    let whitespace = args.flag("ignore_whitespace", false)?;
-    let signs = args.texts("ignore_comment_characters")?;
-    let essence = |content| {
+    let ignores_order = args.flag("ignore_ordering", false)?;
+    let ignores_whitespace = args.flag("ignore_whitespace", false)?;
+    let comment_markers = args.texts("ignore_comment_characters")?;
+    let significant_lines = |content| {
         let lines = str::from_utf8(content).ok().filter(|_| !is_large(content))?.lines();
         let lines = lines.map(|line| {
-            &line[..signs.iter().filter_map(|sign| line.find(sign)).min().unwrap_or(line.len())]
+            &line[..comment_markers
+                .iter()
+                .filter_map(|marker| line.find(marker))
+                .min()
+                .unwrap_or(line.len())]
         });
-        let lines = lines.map(|line| if whitespace { line.trim() } else { line });
+        let lines = lines.map(|line| if ignores_whitespace { line.trim() } else { line });
         let mut lines: Vec<&str> = lines.filter(|line| !line.is_empty()).collect();
-        if ordering {
+        if ignores_order {
             lines.sort_unstable();
         }
         Some(lines)
     };
 
-    Ok((ordering || whitespace || !signs.is_empty())
-        && essence(old).is_some_and(|old| Some(old) == essence(new)))
+    Ok((ignores_order || ignores_whitespace || !comment_markers.is_empty())
+        && significant_lines(old).is_some_and(|old| Some(old) == significant_lines(new)))
 }

@@ -1,5 +1,5 @@
-//! `file.directory`: a directory, the owners and modes of what is in it, and nothing in it that no
-//! state asked for.
+//! The `file.directory` state. It creates a directory, sets the owner and mode of the directory and
+//! of its contents, and can remove contents that no state manages.
 
 use super::{Ownership, absolute, clean, ensure_parent, ownership, paths, recurse};
 use crate::{
@@ -10,114 +10,139 @@ use serde_json::json;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+/// The values that the `recurse` argument accepts.
 const RECURSE_WORDS: [&str; 6] = ["user", "group", "mode", "ignore_files", "ignore_dirs", "silent"];
 
-/// What the directory and its content should be like.
+/// The desired owners and modes of a directory and of its contents.
 struct Wanted {
+    /// The owner and mode of the directory itself.
     own: Ownership,
-    /// `None` where `recurse` leaves them out.
+    /// The owner and mode of the files below the directory. `None` if `recurse` does not cover
+    /// files.
     files: Option<Ownership>,
+    /// The owner and mode of the subdirectories. `None` if `recurse` does not cover directories.
     dirs: Option<Ownership>,
+    /// Whether the individual changes are left out of the state's result.
     is_silent: bool,
 }
 
-/// One path whose owner or mode differs.
+/// A pending change to the owner or mode of one path.
 struct Mend {
     path: PathBuf,
-    /// Where its link leads, if that is followed.
+    /// The target to change instead of `path`, if `path` is a symlink and `follow_symlinks` is set.
     behind: Option<PathBuf>,
     ownership: Ownership,
+    /// The differences, in the form that the state reports.
     changes: Map,
 }
 
 impl Wanted {
+    /// Reads the desired owners and modes from the arguments. Fails if a mode or an item of
+    /// `recurse` is invalid.
     fn read(args: &Args) -> Result<Self, ArgumentError> {
         let own = Ownership::read(args)?
             .with_mode(ownership::mode(args, "dir_mode")?.or(ownership::mode(args, "mode")?));
 
-        let words = args.filled("recurse").map_or(Ok(Vec::new()), |_| args.texts("recurse"))?;
-        if let Some(word) = words.iter().find(|word| !RECURSE_WORDS.contains(&word.as_str())) {
+        let options = args.filled("recurse").map_or(Ok(Vec::new()), |_| args.texts("recurse"))?;
+        if let Some(option) =
+            options.iter().find(|option| !RECURSE_WORDS.contains(&option.as_str()))
+        {
             return Err(ArgumentError(format!(
-                "recurse does not know {word:?}: list some of {}",
+                "recurse does not know {option:?}: list some of {}",
                 RECURSE_WORDS.join(", ")
             )));
         }
 
-        let has = |word: &str| words.iter().any(|it| it == word);
-        let below = |ignore: &str, mode: Option<u32>| {
-            (!words.is_empty() && !has(ignore)).then(|| Ownership {
+        // The contents get only those attributes that `recurse` lists.
+        let has = |option: &str| options.iter().any(|given| given == option);
+        let for_contents = |ignore_option: &str, mode: Option<u32>| {
+            (!options.is_empty() && !has(ignore_option)).then(|| Ownership {
                 user: own.user.clone().filter(|_| has("user")),
                 group: own.group.clone().filter(|_| has("group")),
                 mode: mode.filter(|_| has("mode")),
             })
         };
 
-        let files = below("ignore_files", ownership::mode(args, "file_mode")?.or(own.mode));
-        Ok(Self { files, dirs: below("ignore_dirs", own.mode), is_silent: has("silent"), own })
+        let files = for_contents("ignore_files", ownership::mode(args, "file_mode")?.or(own.mode));
+        Ok(Self {
+            files,
+            dirs: for_contents("ignore_dirs", own.mode),
+            is_silent: has("silent"),
+            own,
+        })
     }
 
+    /// Returns a fix for `dir` and for each path below it whose owner or mode is not the desired
+    /// one.
     fn mends(&self, host: &Host, args: &Args, dir: &Path) -> Result<Vec<Mend>, FunctionError> {
         let depth = args.integer::<usize>("max_depth")?.unwrap_or(usize::MAX);
-        let mut all =
+        let mut entries =
             host.walk(dir, if self.files.is_some() || self.dirs.is_some() { depth } else { 0 })?;
         if !args.flag("children_only", false)? {
-            all.extend(host.symlink_metadata(dir)?.map(|found| (dir.to_owned(), found)));
+            entries.extend(host.symlink_metadata(dir)?.map(|metadata| (dir.to_owned(), metadata)));
         }
 
-        let follows = args.flag("follow_symlinks", false)?;
-        let mut mends = Vec::new();
-        for (path, found) in all {
-            let is_dir = found.is_dir() || found.is_symlink() && host.is_dir(&path);
+        let follow_symlinks = args.flag("follow_symlinks", false)?;
+        let mut fixes = Vec::new();
+        for (path, metadata) in entries {
+            let is_dir = metadata.is_dir() || metadata.is_symlink() && host.is_dir(&path);
             let ownership = match is_dir {
                 true if path == dir => Some(&self.own),
                 true => self.dirs.as_ref(),
                 false => self.files.as_ref(),
             };
-            let behind = (follows && found.is_symlink()).then(|| host.follow(&path)).transpose()?;
 
-            let found = if behind.is_some() { host.metadata(&path)? } else { Some(found) };
-            let Some((ownership, found)) = ownership.zip(found) else { continue };
+            // With `follow_symlinks`, compare the link's target, and skip dangling links.
+            let behind = (follow_symlinks && metadata.is_symlink())
+                .then(|| host.follow(&path))
+                .transpose()?;
+
+            let metadata = if behind.is_some() { host.metadata(&path)? } else { Some(metadata) };
+            let Some((ownership, metadata)) = ownership.zip(metadata) else { continue };
             let mut ownership = ownership.clone();
-            if path == dir && found.is_symlink() {
-                // Given to a user who does not own its target, the link would be refused from then
-                // on.
+            if path == dir && metadata.is_symlink() {
+                // Never give the directory's symlink to a user who does not own its target. Such a
+                // link would be rejected as unsafe from then on.
                 let target_owner = host.metadata(dir)?.map(|target| target.uid());
                 ownership.user.take_if(|user| host.uid(user) != target_owner);
             }
 
-            let changes = ownership.changes(host, &found);
+            let changes = ownership.changes(host, &metadata);
             if !changes.is_empty() {
-                mends.push(Mend { path, behind, ownership, changes });
+                fixes.push(Mend { path, behind, ownership, changes });
             }
         }
 
-        Ok(mends)
+        Ok(fixes)
     }
 }
 
+/// Checks the `file.directory` state.
 pub(super) fn look(host: &Host, args: &Args) -> Looked {
     args.at_most_one(&["max_depth", "clean"])?;
     let name = absolute(host, args, "name")?;
-    let wanted = Wanted::read(args)?;
-    let link_will_do = args.flag("allow_symlink", true)? && !args.flag("force", false)?;
-    if !host.is_dir(&name) || !link_will_do && host.link(&name).is_some() {
-        return create(host, args.clone(), name, wanted.own);
+    let desired = Wanted::read(args)?;
+    let accepts_symlink = args.flag("allow_symlink", true)? && !args.flag("force", false)?;
+    if !host.is_dir(&name) || !accepts_symlink && host.link(&name).is_some() {
+        return create(host, args.clone(), name, desired.own);
     }
 
+    // The directory exists. Verify that its path is safe, then find what must change inside.
     let dir = PathBuf::from(&name);
     host.follow(&dir)?;
-    let mends = wanted.mends(host, args, &dir)?;
-    let mut strays = Vec::new();
+    let fixes = desired.mends(host, args, &dir)?;
+    let mut unmanaged = Vec::new();
     if args.flag("clean", false)? {
-        strays = clean::strays(host, args, &dir, recurse::required(host, args, &dir)?)?;
+        unmanaged = clean::strays(host, args, &dir, recurse::required(host, args, &dir)?)?;
     }
 
-    let mut changes: Map = mends
+    // Describe the changes by path.
+    let mut changes: Map = fixes
         .iter()
         .map(|mend| (mend.path.display().to_string(), mend.changes.clone().into()))
         .collect();
     changes.extend(
-        strays
+        unmanaged
             .iter()
             .map(|path| (path.display().to_string(), json!({"removed": "Removed due to clean"}))),
     );
@@ -126,33 +151,39 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
     }
 
     let mut changes =
-        if wanted.is_silent { json!({"recursion": "Changes silenced"}) } else { changes.into() };
+        if desired.is_silent { json!({"recursion": "Changes silenced"}) } else { changes.into() };
     Found::differs(foretold(changes.clone()), move |host| {
-        mend(host, &dir, &mends)?;
-        if strays.is_empty() {
+        mend(host, &dir, &fixes)?;
+        if unmanaged.is_empty() {
             return Ok(StateResult::new(format!("Directory {name} updated"), changes));
         }
-        strays.iter().try_for_each(|path| host.remove_below(&dir, path))?;
-        changes["removed"] = strays.iter().map(|path| path.to_string_lossy()).collect();
+        unmanaged.iter().try_for_each(|path| host.remove_below(&dir, path))?;
+        changes["removed"] = unmanaged.iter().map(|path| path.to_string_lossy()).collect();
         Ok(StateResult::new(format!("Files cleaned from directory {name}"), changes))
     })
 }
 
-fn mend(host: &HostMut, dir: &Path, mends: &[Mend]) -> Result<(), FunctionError> {
+/// Applies the ownership fixes for `dir`. All user and group names are resolved first, so an
+/// unknown name fails before anything changes.
+fn mend(host: &HostMut, dir: &Path, fixes: &[Mend]) -> Result<(), FunctionError> {
     let permissions: Vec<_> =
-        mends.iter().map(|mend| mend.ownership.permissions(host)).collect::<Result<_, _>>()?;
-    mends.iter().zip(permissions).try_for_each(|(mend, permissions)| match &mend.behind {
-        Some(behind) => host.set_permissions(behind, permissions),
-        None => host.set_permissions_below(dir, &mend.path, permissions),
+        fixes.iter().map(|fix| fix.ownership.permissions(host)).collect::<Result<_, _>>()?;
+    fixes.iter().zip(permissions).try_for_each(|(fix, permissions)| match &fix.behind {
+        Some(target) => host.set_permissions(target, permissions),
+        None => host.set_permissions_below(dir, &fix.path, permissions),
     })
 }
 
-fn create(host: &Host, args: Args, name: String, own: Ownership) -> Looked {
+/// Returns the change that creates the directory `name` with the given owner and mode.
+///
+/// A file or symlink at that path is moved to `backupname`, or removed with `force`. Fails if
+/// neither is set.
+fn create(host: &Host, args: Args, name: String, owner: Ownership) -> Looked {
     let mut changes = json!({&name: {"directory": "new"}});
     let mut backup = None;
-    let in_the_way =
+    let existing_kind =
         host.symlink_metadata(&name)?.map(|_| if host.is_file(&name) { "File" } else { "Symlink" });
-    if let Some(kind) = in_the_way {
+    if let Some(kind) = existing_kind {
         backup = paths::backup_place(host, &args, &name)?;
         match &backup {
             Some(backup) => changes["backup"] = backup.to_string_lossy().into(),
@@ -170,16 +201,16 @@ fn create(host: &Host, args: Args, name: String, own: Ownership) -> Looked {
 
     Found::differs(foretold(changes.clone()), move |host| {
         let path = Path::new(&name);
-        let permissions = own.permissions(host)?;
+        let permissions = owner.permissions(host)?;
 
         match backup {
             Some(backup) => paths::move_over(host, &args, path, &backup)?,
-            None if in_the_way.is_some() => host.remove(path)?,
+            None if existing_kind.is_some() => host.remove(path)?,
             None => ensure_parent(
                 host,
                 &args,
                 path,
-                &own,
+                &owner,
                 &format!("No directory to create {name} in"),
             )?,
         }
@@ -189,6 +220,8 @@ fn create(host: &Host, args: Args, name: String, own: Ownership) -> Looked {
     })
 }
 
+/// Returns the dry run's result for `changes`, with a comment that lists each change on its own
+/// line.
 fn foretold(changes: Value) -> StateResult {
     let mut comment = String::from("The following files will be changed:\n");
     for (path, changes) in changes.as_object().into_iter().flatten() {

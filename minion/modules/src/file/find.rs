@@ -1,5 +1,7 @@
-//! `file.find`. **It refuses** Salt's `delete` and `exec`: the right to search is no right to
-//! change.
+//! The `file.find` function, which searches for files.
+//!
+//! Salt's `delete` and `exec` actions are not supported, because permission to search must not
+//! allow changing the host.
 
 use super::queries::{self, answer, kind};
 use crate::python::Regex;
@@ -10,43 +12,58 @@ use std::fs::Metadata;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
+/// The unit suffixes of the `size` argument, with their values in bytes. The first is the default.
 const BYTES: [(char, i64); 5] =
     [('b', 1), ('k', 1 << 10), ('m', 1 << 20), ('g', 1 << 30), ('t', 1 << 40)];
+/// The unit suffixes of the `mtime` argument, with their values in seconds. The first is the
+/// default.
 const SECONDS: [(char, i64); 5] =
     [('d', 86_400), ('w', 604_800), ('h', 3_600), ('m', 60), ('s', 1)];
 
+/// A search criterion, which returns whether a file matches.
 type Test<'a> = Box<dyn Fn(&Path, &Metadata) -> Result<bool, FunctionError> + 'a>;
 
+/// Implements `file.find`. Returns one row for each file below the paths matching `path` that meets
+/// all criteria.
+///
+/// A row has the columns listed in `print`. A row with a single column is returned as a plain
+/// value.
 pub(super) fn find(host: &Host, args: &Args) -> Outcomes {
-    let mut tests = Vec::new();
+    let mut criteria = Vec::new();
     for key in
         ["name", "iname", "regex", "iregex", "type", "owner", "group", "size", "mtime", "grep"]
     {
-        tests.extend(args.text(key)?.map(|given| test(host, key, given)).transpose()?);
+        if let Some(given) = args.text(key)? {
+            criteria.push(test(host, key, given)?);
+        }
     }
 
     let depth_min = args.integer("mindepth")?.unwrap_or(0);
     let depth_max = args.integer("maxdepth")?.unwrap_or(usize::MAX);
     let columns = args.text("print")?.unwrap_or_else(|| "path".into());
     let mut rows = Vec::new();
-    for top in host.glob(&queries::path(host, args)?)? {
-        let itself = host.metadata(&top)?.map(|found| (top.clone(), found));
-        for (path, found) in itself.into_iter().chain(host.walk(&top, depth_max)?) {
-            let is_deep_enough = path.components().count() - top.components().count() >= depth_min;
-            if tests.iter().try_fold(is_deep_enough, |passed, test| {
-                if passed { test(&path, &found) } else { Ok(false) }
-            })? {
-                let mut row: Vec<Value> = items(&columns)
-                    .map(|key| column(host, key, &path, &found))
-                    .collect::<Result<_, _>>()?;
-                rows.push(if row.len() == 1 { row.remove(0) } else { row.into() });
+    for root in host.glob(&queries::path(host, args)?)? {
+        let itself = host.metadata(&root)?.map(|metadata| (root.clone(), metadata));
+        for (path, metadata) in itself.into_iter().chain(host.walk(&root, depth_max)?) {
+            let mut is_match = path.components().count() - root.components().count() >= depth_min;
+            for criterion in &criteria {
+                is_match = is_match && criterion(&path, &metadata)?;
             }
+            if !is_match {
+                continue;
+            }
+
+            let mut row: Vec<Value> = items(&columns)
+                .map(|key| column(host, key, &path, &metadata))
+                .collect::<Result<_, _>>()?;
+            rows.push(if row.len() == 1 { row.remove(0) } else { row.into() });
         }
     }
 
     answer(rows)
 }
 
+/// Splits a list that is separated by commas or spaces.
 fn items(list: &str) -> impl Iterator<Item = &str> {
     list.split([',', ' ']).filter(|item| !item.is_empty())
 }
@@ -55,6 +72,9 @@ fn name(path: &Path) -> String {
     path.file_name().unwrap_or_default().to_string_lossy().into_owned()
 }
 
+/// Builds the search criterion for the `file.find` argument `key` with the value `given`.
+///
+/// Fails if the value is not a valid regular expression, size or age.
 fn test<'a>(host: &'a Host, key: &str, given: String) -> Result<Test<'a>, ArgumentError> {
     Ok(match key {
         "name" | "iname" => {
@@ -67,16 +87,19 @@ fn test<'a>(host: &'a Host, key: &str, given: String) -> Result<Test<'a>, Argume
                 Regex::with_flags(&given, (key == "iregex").then(|| "I".into()).as_slice())?;
             Box::new(move |path, _| regex.begins(&name(path)))
         }
-        "type" => Box::new(move |path, found| {
-            let behind = host.metadata(path).ok().flatten();
-            Ok(behind.iter().chain([found]).any(|found| given.contains(kind(found).0)))
+
+        // A symlink matches both as a link and as the type of its target.
+        "type" => Box::new(move |path, metadata| {
+            let target = host.metadata(path).ok().flatten();
+            Ok(target.iter().chain([metadata]).any(|metadata| given.contains(kind(metadata).0)))
         }),
-        "owner" => Box::new(move |_, found| {
-            Ok(items(&given).any(|user| host.uid(user) == Some(found.uid())))
+        "owner" => Box::new(move |_, metadata| {
+            Ok(items(&given).any(|user| host.uid(user) == Some(metadata.uid())))
         }),
-        "group" => Box::new(move |_, found| {
-            Ok(items(&given).any(|group| host.gid(group) == Some(found.gid())))
+        "group" => Box::new(move |_, metadata| {
+            Ok(items(&given).any(|group| host.gid(group) == Some(metadata.gid())))
         }),
+        // `-N` means at most N, and `+N` at least N. A bare N is rounded down to its unit.
         "size" => {
             let (size, unit) = amount(&given, &BYTES)?;
             let sizes = match given.chars().next() {
@@ -84,29 +107,35 @@ fn test<'a>(host: &'a Host, key: &str, given: String) -> Result<Test<'a>, Argume
                 Some('+') => size..=i64::MAX,
                 _ => size..=size.saturating_add(unit - 1),
             };
-            Box::new(move |_, found| Ok(sizes.contains(&found.len().cast_signed())))
+            Box::new(move |_, metadata| Ok(sizes.contains(&metadata.len().cast_signed())))
         }
+
+        // `-N` means modified within the last N. Otherwise, the file must be at least that old.
         "mtime" => {
-            let then = (host.context.clock.wall_unix_micros() / 1_000_000).cast_signed()
+            let cutoff = (host.context.clock.wall_unix_micros() / 1_000_000).cast_signed()
                 - amount(&given, &SECONDS)?.0;
-            Box::new(move |_, found| {
+            Box::new(move |_, metadata| {
                 Ok(if given.starts_with('-') {
-                    found.mtime() >= then
+                    metadata.mtime() >= cutoff
                 } else {
-                    found.mtime() <= then
+                    metadata.mtime() <= cutoff
                 })
             })
         }
+
+        // The remaining key is `grep`, which searches the content of regular files.
         _ => {
             let regex = Regex::multiline(&given)?;
-            Box::new(move |path, found| {
-                Ok(found.is_file() && regex.is_in(&host.read_text(path)?.unwrap_or_default())?)
+            Box::new(move |path, metadata| {
+                Ok(metadata.is_file() && regex.is_in(&host.read_text(path)?.unwrap_or_default())?)
             })
         }
     })
 }
 
-/// Reads `+10m` or `1w2d`: the sum, and the last unit. A bare number has the first of `units`.
+/// Parses an amount such as `+10m` or `1w2d`, ignoring its sign. Returns the total in the base
+/// unit, and the size of the last unit used. A number without a suffix has the first unit of
+/// `units`.
 fn amount(given: &str, units: &[(char, i64)]) -> Result<(i64, i64), ArgumentError> {
     let add = |(sum, _): (i64, i64), part: &str| {
         let with_unit =
@@ -128,17 +157,23 @@ fn amount(given: &str, units: &[(char, i64)]) -> Result<(i64, i64), ArgumentErro
     })
 }
 
-fn column(host: &Host, key: &str, path: &Path, found: &Metadata) -> Result<Value, FunctionError> {
+/// Returns the value of the output column `key` for one file. Fails if there is no such column.
+fn column(
+    host: &Host,
+    key: &str,
+    path: &Path,
+    metadata: &Metadata,
+) -> Result<Value, FunctionError> {
     Ok(match key {
         "path" => path.to_string_lossy().into(),
         "name" => name(path).into(),
-        "size" => found.len().into(),
-        "type" => kind(found).0.to_string().into(),
-        "mode" => (found.mode() & 0o777).into(),
-        "mtime" => found.mtime().into(),
-        "user" => host.user_name(found.uid()).into(),
-        "group" => host.group_name(found.gid()).into(),
-        "md5" if !found.is_file() => "".into(),
+        "size" => metadata.len().into(),
+        "type" => kind(metadata).0.to_string().into(),
+        "mode" => (metadata.mode() & 0o777).into(),
+        "mtime" => metadata.mtime().into(),
+        "user" => host.user_name(metadata.uid()).into(),
+        "group" => host.group_name(metadata.gid()).into(),
+        "md5" if !metadata.is_file() => "".into(),
         "md5" => queries::hash(
             host,
             &Args::default().with("path", path.to_string_lossy()).with("form", key),

@@ -1,5 +1,5 @@
-//! The functions of `file` that change something. Where a state does the same, they are that
-//! state's look and act.
+//! The `file.*` execution functions that modify the host. A function that has an equivalent state
+//! reuses that state's check and apply steps.
 
 use super::queries::{self, answer, not_found};
 use super::{Ownership, TextFile, absolute, block, lines, ownership, paths, replace, symlink};
@@ -97,21 +97,28 @@ pub(crate) const FUNCTIONS: &[Function] = &[
     }),
 ];
 
-/// The further arguments, or the list `args`, as lines, and how many they are.
+/// Joins the remaining positional arguments and the items of `args` into text with one line each.
+/// Returns the text and the number of lines.
+///
+/// Fails on any other keyword argument, which is probably a line with an equals sign that was
+/// parsed as a keyword.
 fn given_lines(args: &Args) -> Result<(String, usize), FunctionError> {
-    if let Some(word) = args.keywords().keys().find(|key| *key != "args") {
-        args.refuse(word, "write a line with an equals sign as args='a=b'")?;
+    if let Some(keyword) = args.keywords().keys().find(|key| *key != "args") {
+        args.refuse(keyword, "write a line with an equals sign as args='a=b'")?;
     }
     let lines = [args.rest_texts()?, args.texts("args")?].concat();
     Ok((lines.iter().flat_map(|line| [line, "\n"]).collect(), lines.len()))
 }
 
-/// In place, so that a program that has the file open goes on writing to it.
+/// Implements `file.append`. The file is modified in place rather than replaced, so that a program
+/// that has it open keeps writing to the same file.
 fn append(host: &HostMut, args: &Args) -> Outcomes {
     let path = absolute(host, args, "path")?;
     let (text, count) = given_lines(args)?;
-    host.at("append to", &host.follow(&path)?, |place| {
-        let mut file = place.open(OFlags::RDWR | OFlags::APPEND)?;
+    host.at("append to", &host.follow(&path)?, |location| {
+        let mut file = location.open(OFlags::RDWR | OFlags::APPEND)?;
+
+        // If the file does not end with a newline, add one before the new lines.
         let mut last = *b"\n";
         file.read_at(&mut last, file.metadata()?.len().saturating_sub(1))?;
         file.write_all(if last == *b"\n" { text } else { format!("\n{text}") }.as_bytes())
@@ -119,7 +126,11 @@ fn append(host: &HostMut, args: &Args) -> Outcomes {
     answer(format!("Wrote {count} lines to \"{path}\""))
 }
 
-fn edit(host: &HostMut, args: &Args, look: Look) -> Outcomes {
+/// Runs the state function `check` on the file in the `path` argument, and applies its change
+/// unless `dry_run` is set.
+///
+/// Returns the diff, or whether the file changed if `show_changes` is false.
+fn edit(host: &HostMut, args: &Args, check: Look) -> Outcomes {
     let path = absolute(host, args, "path")?;
     if host.metadata(&path)?.is_none() {
         return if args.flag("ignore_if_missing", false)? {
@@ -129,8 +140,9 @@ fn edit(host: &HostMut, args: &Args, look: Look) -> Outcomes {
         };
     }
 
-    let found = look(host, &args.clone().with("name", path))?;
-    let report = if args.flag("dry_run", false)? { found.foretell() } else { found.act(host)? };
+    let outcome = check(host, &args.clone().with("name", path))?;
+    let report =
+        if args.flag("dry_run", false)? { outcome.foretell() } else { outcome.act(host)? };
     let diff = report.changes["diff"].as_str();
     if args.flag("show_changes", true)? {
         answer(diff.unwrap_or_default())
@@ -139,22 +151,28 @@ fn edit(host: &HostMut, args: &Args, look: Look) -> Outcomes {
     }
 }
 
-fn chown(host: &HostMut, args: &Args, follows: bool) -> Outcomes {
+/// Sets the owner and group of the file in the `path` argument. If that is a symlink,
+/// `follow_symlinks` selects whether its target or the link itself is changed.
+fn chown(host: &HostMut, args: &Args, follow_symlinks: bool) -> Outcomes {
     let path = absolute(host, args, "path")?;
-    let path = if follows { host.follow(path)? } else { path.into() };
+    let path = if follow_symlinks { host.follow(path)? } else { path.into() };
     host.set_permissions(&path, Ownership::read(args)?.permissions(host)?).and(answer(Value::Null))
 }
 
+/// Creates the directory `path` and its missing parents, with the `user`, `group` and `mode`
+/// arguments.
 fn mkdir(host: &HostMut, args: &Args, path: &Path) -> Outcomes {
     let owner = Ownership::read(args)?.with_mode(ownership::mode(args, "mode")?);
     host.create_dirs_with(path, owner.permissions(host)?).and(answer(true))
 }
 
+/// Implements `file.symlink`. An existing link with another target is replaced only with `force` or
+/// `atomic`.
 fn link(host: &HostMut, args: &Args) -> Outcomes {
     let path = absolute(host, args, "path")?;
     let target = args.required_text("src")?;
     let may_replace = args.flag("force", false)? || args.flag("atomic", false)?;
-    if !may_replace && host.link(&path).is_some_and(|has| has != Path::new(&target)) {
+    if !may_replace && host.link(&path).is_some_and(|current| current != Path::new(&target)) {
         return Err(cannot("make the link", path)("another link is there; set force"));
     }
 
@@ -163,6 +181,7 @@ fn link(host: &HostMut, args: &Args) -> Outcomes {
     symlink::look(host, &args)?.act(host).and(answer(true))
 }
 
+/// Implements `file.copy`. A directory is copied only with `recurse`.
 fn copy(host: &HostMut, args: &Args) -> Outcomes {
     let source = absolute(host, args, "src")?;
     let from = host.follow(&source)?;
@@ -182,13 +201,17 @@ fn copy(host: &HostMut, args: &Args) -> Outcomes {
     paths::copy_tree(host, &from, &to, Permissions::default()).and(answer(true))
 }
 
+/// Implements `file.move`. If `dst` is a directory, `src` is moved into it.
 fn move_path(host: &HostMut, args: &Args) -> Outcomes {
     let source = absolute(host, args, "src")?;
     let target = absolute(host, args, "dst")?;
-    let (from, mut to) = (Path::new(&source), PathBuf::from(&target));
-    let is_into = host.is_dir(&to);
-    to.extend(from.file_name().filter(|_| is_into));
-    if (is_into || host.is_dir(from)) && host.symlink_metadata(&to)?.is_some() {
+    let from = Path::new(&source);
+    let mut to = PathBuf::from(&target);
+    let moves_into_dir = host.is_dir(&to);
+    if moves_into_dir {
+        to.extend(from.file_name());
+    }
+    if (moves_into_dir || host.is_dir(from)) && host.symlink_metadata(&to)?.is_some() {
         return Err(cannot("move to", to)("it exists; remove it first"));
     }
 

@@ -1,25 +1,28 @@
-//! `file.keyvalue`: lines of a key, a separator and a value.
+//! The `file.keyvalue` state, which edits files whose lines consist of a key, a separator and a
+//! value.
 
 use super::{TextFile, absolute, text};
 use crate::{Args, ArgumentError, Found, Host, Looked, python, words};
 
-/// A key that the state names.
+/// A key that the state manages, with its desired value.
 struct Setting {
     key: String,
     value: String,
-    /// How many more lines are to have it; negative for as many as there are.
+    /// The number of further lines that should have this key. It starts at the `count` argument. A
+    /// negative number means all lines that already have the key.
     lines_left: i64,
 }
 
-/// How the lines of a file are read.
+/// The syntax of the key-value lines in a file.
 struct Syntax {
     separator: String,
-    /// The characters that may stand before a key; white space if none are named.
+    /// The characters, such as `#`, to skip before a key. If `None`, whitespace is skipped.
     uncomment: Option<String>,
     key_ignore_case: bool,
     value_ignore_case: bool,
 }
 
+/// Checks the `file.keyvalue` state by computing the file's new text.
 pub(super) fn look(host: &Host, args: &Args) -> Looked {
     let name = absolute(host, args, "name")?;
     let mut settings = settings(args)?;
@@ -35,6 +38,7 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
         };
     }
 
+    // Edit the existing lines. With `prune`, drop those that have none of the managed keys.
     let file = TextFile::read_or_empty(host, args, &name)?;
     let prunes = args.flag("prune", false)?;
     let mut new = String::new();
@@ -44,17 +48,19 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
         }
     }
 
-    let lacking = settings.iter().filter(|setting| setting.lines_left > 0);
-    let lacking = lacking.map(|setting| syntax.line(&setting.key, &setting.value));
+    // Add the keys that were not found often enough.
+    let missing = settings.iter().filter(|setting| setting.lines_left > 0);
+    let missing = missing.map(|setting| syntax.line(&setting.key, &setting.value));
     if is_new || args.flag("append_if_not_found", false)? {
-        new = text::appended(&new, &lacking.collect::<String>());
+        new = text::appended(&new, &missing.collect::<String>());
     } else if args.flag("prepend_if_not_found", false)? {
-        new = lacking.rev().chain([new]).collect();
+        new = missing.rev().chain([new]).collect();
     }
 
     file.wanted(new, &format!("File {name} is in correct state"), "Changes were made")
 }
 
+/// Reads the managed keys from the arguments `key` and `value`, or from `key_values`.
 fn settings(args: &Args) -> Result<Vec<Setting>, ArgumentError> {
     args.at_most_one(&["key", "key_values"])?;
     let mut pairs = args.mapping("key_values")?;
@@ -84,31 +90,41 @@ impl Syntax {
         })
     }
 
-    /// What takes the place of `line`, if it has to change.
+    /// Returns the replacement for `line`, or `None` if the line stays unchanged. An empty string
+    /// deletes the line.
+    ///
+    /// If the line has one of the keys in `settings`, it is counted against that key's
+    /// `lines_left`.
     fn edit(&self, line: &str, settings: &mut [Setting]) -> Option<String> {
-        let bare = self.bare(line);
-        let (key, value) = bare.split_once(&self.separator)?;
+        let uncommented = self.bare(line);
+        let (key, value) = uncommented.split_once(&self.separator)?;
         let setting =
             settings.iter_mut().find(|setting| same(&setting.key, key, self.key_ignore_case))?;
         let lines_left = setting.lines_left;
         setting.lines_left -= i64::from(lines_left > 0);
 
-        match (bare != line, lines_left) {
+        let has_prefix = uncommented != line;
+        match (has_prefix, lines_left) {
+            // A commented or indented line is activated only if another line is needed.
             (true, ..=0) => None,
+            // An active line beyond `count` is deleted.
             (false, 0) => Some(String::new()),
             (false, _) if same(value.trim(), setting.value.trim(), self.value_ignore_case) => None,
             _ => Some(self.line(key, &setting.value)),
         }
     }
 
+    /// Returns whether `line` begins with `key`, after any comment characters or indentation.
     fn begins_with(&self, line: &str, key: &str) -> bool {
         self.bare(line).get(..key.len()).is_some_and(|start| same(start, key, self.key_ignore_case))
     }
 
+    /// Returns `line` without its leading `uncomment` characters, or without its indentation if
+    /// none are set.
     fn bare<'a>(&self, line: &'a str) -> &'a str {
-        self.uncomment
-            .as_ref()
-            .map_or(line.trim_start(), |signs| line.trim_start_matches(|c| signs.contains(c)))
+        self.uncomment.as_ref().map_or(line.trim_start(), |comment_chars| {
+            line.trim_start_matches(|c| comment_chars.contains(c))
+        })
     }
 
     fn line(&self, key: &str, value: &str) -> String {

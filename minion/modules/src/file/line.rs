@@ -1,6 +1,8 @@
-//! `file.line`: one line, found by a pattern or by its neighbours.
+//! The `file.line` state, which inserts, replaces or deletes one line. The line is located by a
+//! pattern or by its neighbouring lines.
 //!
-//! **Invariant.** A line that already stands in its place, however indented, is not inserted again.
+//! A line that is already in the right position is not inserted again, even if its indentation
+//! differs.
 
 use super::text::Backup;
 use super::{Ownership, TextFile, absolute, diff, ownership, text};
@@ -8,19 +10,22 @@ use crate::python::{self, Regex};
 use crate::{Args, ArgumentError, Found, FunctionError, Host, Looked, StateResult};
 use saltern_wire::Map;
 
+/// Checks the `file.line` state by computing the file's new text, owner and mode.
 pub(super) fn look(host: &Host, args: &Args) -> Looked {
     let name = absolute(host, args, "name")?;
     let ownership = Ownership::read(args)?.with_mode(ownership::mode(args, "file_mode")?);
-    let found = host.metadata(&name)?;
-    if found.is_none() && !args.flag("create", false)? {
+    let metadata = host.metadata(&name)?;
+    if metadata.is_none() && !args.flag("create", false)? {
         return text::not_found(&name);
     }
 
+    // In this state, `backup` is a switch, and the backup's suffix is a timestamp.
     let args = args.clone().with("backup", args.filled("backup").map(|_| backup_ending(host)));
     let file = TextFile::read_or_empty(host, &args, &name)?.with_backup(Backup::BesideFile)?;
     let new = edited(&args, &file.text)?;
-    let mut changes = match &found {
-        Some(found) => ownership.changes(host, found),
+
+    let mut changes = match &metadata {
+        Some(metadata) => ownership.changes(host, metadata),
         None => Map::from_iter([("new".into(), name.clone().into())]),
     };
 
@@ -41,6 +46,7 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
     })
 }
 
+/// Returns the suffix for a backup file, which is the current UTC time.
 fn backup_ending(host: &Host) -> String {
     let micros = i64::try_from(host.context.clock.wall_unix_micros()).unwrap_or_default();
     jiff::Timestamp::from_microsecond(micros)
@@ -49,6 +55,9 @@ fn backup_ending(host: &Host) -> String {
         .to_string()
 }
 
+/// Returns the file content `text` after the edit that the arguments of `file.line` describe.
+///
+/// Fails if `mode` or `content` is missing, or if the position of the line is unknown or ambiguous.
 fn edited(args: &Args, text: &str) -> Result<String, FunctionError> {
     let mode = args.choice("mode", &["ensure", "insert", "replace", "delete"])?;
     let mode = mode.ok_or_else(|| {
@@ -58,8 +67,15 @@ fn edited(args: &Args, text: &str) -> Result<String, FunctionError> {
     let content = content.ok_or_else(|| ArgumentError(format!("the mode {mode} needs content")))?;
 
     let lines = text.split_inclusive('\n').map(Into::into).collect();
-    let ends_open = !text.is_empty() && !text.ends_with('\n');
-    let mut edit = Edit { lines, content, indents: args.flag("indent", true)?, ends_open };
+    let omits_final_newline = !text.is_empty() && !text.ends_with('\n');
+    let mut edit = Edit {
+        lines,
+        content,
+        indents: args.flag("indent", true)?,
+        ends_open: omits_final_newline,
+    };
+
+    // An insertion at the start or end does nothing if the content is already there.
     match (mode, args.choice("location", &["start", "end"])?) {
         ("insert", Some("start")) if !edit.stands_from(0) => {
             edit.lines.insert(0, edit.content.trim_end().into())
@@ -73,58 +89,77 @@ fn edited(args: &Args, text: &str) -> Result<String, FunctionError> {
     Ok(edit.into_text(text))
 }
 
-/// The lines of a file with their line breaks. A new line gets its break at the end.
+/// An edit of a file's lines in progress.
 struct Edit {
+    /// The lines of the file, with their line endings. New lines get theirs in `into_text`.
     lines: Vec<String>,
+    /// The text to insert or to replace a line with. It may span several lines.
     content: String,
+    /// Whether the content takes the indentation of a neighbouring line.
     indents: bool,
-    /// Whether the last line stays without a break.
+    /// Whether the last line is left without a line ending.
     ends_open: bool,
 }
 
 impl Edit {
+    /// Replaces the first line that matches the `match` argument with the content. If `deletes` is
+    /// set, removes that line and all identical lines instead.
+    ///
+    /// Without `match`, `before` and `after`, the content itself is the pattern. Does nothing if no
+    /// line matches.
     fn change_match(&mut self, args: &Args, deletes: bool) -> Result<(), FunctionError> {
         let has_neighbour = args.get("before").or(args.get("after")).is_some();
         let pattern =
             args.filled_text("match")?.or_else(|| (!has_neighbour).then(|| self.content.clone()));
-        let Some(&at) = self.find(pattern)?.first() else { return Ok(()) };
+        let Some(&index) = self.find(pattern)?.first() else { return Ok(()) };
         if deletes {
-            let matched = self.lines[at].clone();
+            let matched = self.lines[index].clone();
             self.lines.retain(|line| *line != matched);
         } else {
-            self.lines[at] = self.indented_as(at);
+            self.lines[index] = self.indented_as(index);
         }
         Ok(())
     }
 
-    /// Puts the line beside the neighbours that `after` and `before` name.
+    /// Inserts the content next to the lines that the `after` and `before` arguments match, unless
+    /// it is already there. `ensures` is true in the mode `ensure`.
+    ///
+    /// Fails if neither argument matches a line, or if one matches several.
     fn place(&mut self, args: &Args, ensures: bool) -> Result<(), FunctionError> {
-        // Where it goes, and the line whose indentation it takes.
-        let (at, model) = match (self.neighbour(args, "after")?, self.neighbour(args, "before")?) {
-            (Some(after), Some(before)) if ensures => return self.ensure_between(after, before),
-            (_, Some(before)) if self.stands_before(before) => return Ok(()),
-            (_, Some(before)) if ensures => {
-                (before, before.checked_sub(1).unwrap_or(self.lines.len()))
-            }
-            (_, Some(before)) => (before, before),
-            (Some(after), None) if self.stands_from(after + 1) => return Ok(()),
-            (Some(after), None) => (after + 1, after),
-            (None, None) => {
-                return Err(FunctionError::Failed(
-                    "No line matches before or after, so the new one has no place".into(),
-                ));
-            }
-        };
+        // Find the position of the new line, and the line to copy its indentation from.
+        let (index, indent_from) =
+            match (self.neighbour(args, "after")?, self.neighbour(args, "before")?) {
+                (Some(after), Some(before)) if ensures => {
+                    return self.ensure_between(after, before);
+                }
+                (_, Some(before)) if self.stands_before(before) => return Ok(()),
+                (_, Some(before)) if ensures => {
+                    (before, before.checked_sub(1).unwrap_or(self.lines.len()))
+                }
+                (_, Some(before)) => (before, before),
+                (Some(after), None) if self.stands_from(after + 1) => return Ok(()),
+                (Some(after), None) => (after + 1, after),
+                (None, None) => {
+                    return Err(FunctionError::Failed(
+                        "No line matches before or after, so the new one has no place".into(),
+                    ));
+                }
+            };
 
-        self.lines.insert(at, self.indented_as(model));
+        self.lines.insert(index, self.indented_as(indent_from));
         Ok(())
     }
 
+    /// Makes the content the line between the lines with the indexes `after` and `before`, by
+    /// inserting it or by replacing the one line that is there.
+    ///
+    /// Fails if the two lines are in the wrong order, or if there are several lines between them
+    /// and none is the content.
     fn ensure_between(&mut self, after: usize, before: usize) -> Result<(), FunctionError> {
         match before.checked_sub(after) {
             Some(1) => self.lines.insert(before, self.indented_as(after)),
             Some(2) => self.lines[after + 1] = self.indented_as(after),
-            _ if (after + 1..before).any(|at| self.stands_from(at)) => {}
+            _ if (after + 1..before).any(|index| self.stands_from(index)) => {}
             _ => {
                 return Err(FunctionError::Failed(
                     "At most one line may stand between after and before".into(),
@@ -134,8 +169,8 @@ impl Edit {
         Ok(())
     }
 
-    /// As in Salt, an empty line comes between where the file ends with a line break, and the new
-    /// one gets none.
+    /// Appends the content as the last line, without a line ending. As in Salt, an empty line is
+    /// inserted before it if the file ended with a line ending.
     fn append(&mut self) {
         self.ends_open = true;
         if self.lines.last().is_some_and(|last| last.ends_with('\n')) {
@@ -144,17 +179,20 @@ impl Edit {
         self.lines.push(self.indented_as(self.lines.len().saturating_sub(1)));
     }
 
+    /// Returns the index of the line that matches the argument `side`, which is `after` or
+    /// `before`. Fails if several lines match.
     fn neighbour(&self, args: &Args, side: &str) -> Result<Option<usize>, FunctionError> {
         match self.find(args.filled_text(side)?)?[..] {
             [] => Ok(None),
-            [at] => Ok(Some(at)),
+            [index] => Ok(Some(index)),
             _ => Err(FunctionError::Failed(format!(
                 "Several lines match {side}: make its pattern narrower"
             ))),
         }
     }
 
-    /// The lines that hold `pattern`, as a regular expression or as it is.
+    /// Returns the indexes of the lines that contain `pattern`, either literally or as a regular
+    /// expression. A missing or empty pattern matches nothing.
     fn find(&self, pattern: Option<String>) -> Result<Vec<usize>, FunctionError> {
         let Some(pattern) = pattern.filter(|pattern| !pattern.is_empty()) else {
             return Ok(Vec::new());
@@ -162,9 +200,9 @@ impl Edit {
 
         let regex = Regex::with_flags(&pattern, &["S".into()])?;
         let mut found = Vec::new();
-        for (at, line) in self.lines.iter().enumerate() {
+        for (index, line) in self.lines.iter().enumerate() {
             if line.contains(&pattern) || regex.is_in(line)? {
-                found.push(at);
+                found.push(index);
             }
         }
         Ok(found)
@@ -174,15 +212,20 @@ impl Edit {
         self.content.trim().split('\n').map(str::trim).collect()
     }
 
-    fn stands_from(&self, at: usize) -> bool {
-        let wanted = self.content_lines();
-        self.lines.iter().skip(at).take(wanted.len()).map(|line| line.trim()).eq(wanted)
+    /// Returns whether the content is already in the file starting at line `index`, ignoring
+    /// surrounding whitespace.
+    fn stands_from(&self, index: usize) -> bool {
+        let content = self.content_lines();
+        self.lines.iter().skip(index).take(content.len()).map(|line| line.trim()).eq(content)
     }
 
-    fn stands_before(&self, at: usize) -> bool {
-        at.checked_sub(self.content_lines().len()).is_some_and(|from| self.stands_from(from))
+    /// Returns whether the content is already in the file directly before line `index`.
+    fn stands_before(&self, index: usize) -> bool {
+        index.checked_sub(self.content_lines().len()).is_some_and(|from| self.stands_from(from))
     }
 
+    /// Returns the content with the indentation of the line whose index is `model`. Returns it
+    /// unchanged if `indent` is off or the file is empty.
     fn indented_as(&self, model: usize) -> String {
         if !self.indents || self.lines.is_empty() {
             return self.content.clone();
@@ -196,7 +239,8 @@ impl Edit {
             .collect()
     }
 
-    /// With the line breaks of `old`.
+    /// Joins the lines into the new file content. New lines get the style of line ending that the
+    /// previous content `old` uses.
     fn into_text(mut self, old: &str) -> String {
         let line_break = if old.contains("\r\n") { "\r\n" } else { "\n" };
         for line in self

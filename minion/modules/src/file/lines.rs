@@ -1,10 +1,13 @@
-//! States about single lines: `file.append`, `prepend`, `comment` and `uncomment`.
+//! The states that add lines to a file or switch them on and off: `file.append`, `file.prepend`,
+//! `file.comment` and `file.uncomment`.
 
 use super::text::Backup;
 use super::{TextFile, absolute, text};
 use crate::python::{self, Regex};
 use crate::{Args, ArgumentError, Found, FunctionError, Host, Looked};
 
+/// Checks the `file.append` state, which adds the pieces of text that the file does not contain yet
+/// to its end.
 pub(super) fn append(host: &Host, args: &Args) -> Looked {
     let name = absolute(host, args, "name")?;
     let file = TextFile::read_or_empty(host, args, &name)?;
@@ -12,15 +15,18 @@ pub(super) fn append(host: &Host, args: &Args) -> Looked {
         Ok(chunks) => chunks,
         Err(failure) => return file.without_source(failure),
     };
-    let more = lacking(args, &file.text, chunks)?;
-    let new = text::appended(&file.text, &more);
+    let addition = lacking(args, &file.text, chunks)?;
+    let new = text::appended(&file.text, &addition);
     file.wanted(
         new,
         &format!("File {name} is in correct state"),
-        &format!("Appended {} lines", more.lines().count()),
+        &format!("Appended {} lines", addition.lines().count()),
     )
 }
 
+/// Checks the `file.prepend` state, which adds the pieces of text that the file does not contain
+/// yet to its beginning. With `header`, all the text is added unless the file already begins with
+/// it.
 pub(super) fn prepend(host: &Host, args: &Args) -> Looked {
     let name = absolute(host, args, "name")?;
     let file = TextFile::read_or_empty(host, args, &name)?;
@@ -29,22 +35,23 @@ pub(super) fn prepend(host: &Host, args: &Args) -> Looked {
         Err(failure) => return file.without_source(failure),
     };
 
-    let more = if args.flag("header", false)? {
+    let addition = if args.flag("header", false)? {
         let header: String = chunks.iter().map(|chunk| python::whole_lines(chunk)).collect();
         if python::whole_lines(&file.text).starts_with(&header) { String::new() } else { header }
     } else {
         lacking(args, &file.text, chunks)?
     };
 
-    let new = format!("{more}{}", file.text);
+    let new = format!("{addition}{}", file.text);
     file.wanted(
         new,
         &format!("File {name} is in correct state"),
-        &format!("Prepended {} lines", more.lines().count()),
+        &format!("Prepended {} lines", addition.lines().count()),
     )
 }
 
-/// The pieces of text that are each looked for as a whole.
+/// Returns the pieces of text to add: the rendered sources, or else the items of `text`. Each piece
+/// is searched for in the file as a unit.
 fn chunks(host: &Host, args: &Args) -> Result<Vec<String>, FunctionError> {
     match text::of_sources(host, args)? {
         texts if !texts.is_empty() => Ok(texts),
@@ -55,20 +62,21 @@ fn chunks(host: &Host, args: &Args) -> Result<Vec<String>, FunctionError> {
     }
 }
 
-/// The lines of those chunks that `text` lacks.
+/// Returns the `chunks` that `text` does not contain yet, joined as complete lines.
 fn lacking(args: &Args, text: &str, chunks: Vec<String>) -> Result<String, FunctionError> {
-    let is_loose = args.flag("ignore_whitespace", true)?;
+    let ignores_whitespace = args.flag("ignore_whitespace", true)?;
     let mut lines = String::new();
     for chunk in chunks {
-        // Salt reads an exact chunk as a regular expression, and so adds `a (b)` in every run.
-        let is_there = if is_loose {
+        // Salt treats the chunk only as a regular expression here, so it adds text like `a (b)`
+        // again on every run. Try a literal match first to avoid that.
+        let is_present = if ignores_whitespace {
             has_words(text, &chunk)
         } else {
             text.contains(&chunk)
                 || Regex::multiline(&chunk).map_or(Ok(false), |regex| regex.is_in(text))?
         };
 
-        if !is_there {
+        if !is_present {
             lines += &python::whole_lines(&chunk);
         }
     }
@@ -76,11 +84,12 @@ fn lacking(args: &Args, text: &str, chunks: Vec<String>) -> Result<String, Funct
     Ok(lines)
 }
 
-/// Whether whole lines of `text` are the words of `chunk`, with any white space between them, or
-/// none.
+/// Returns whether one or more complete lines of `text` consist of the words of `chunk`. Any amount
+/// of whitespace, or none, may separate the words.
 fn has_words(text: &str, chunk: &str) -> bool {
-    let mut starts = [0].into_iter().chain(text.match_indices('\n').map(|(at, _)| at + 1));
-    starts.any(|start| {
+    let mut line_starts =
+        [0].into_iter().chain(text.match_indices('\n').map(|(index, _)| index + 1));
+    line_starts.any(|start| {
         let rest = chunk
             .split_ascii_whitespace()
             .try_fold(&text[start..], |rest, word| rest.trim_ascii_start().strip_prefix(word));
@@ -88,21 +97,30 @@ fn has_words(text: &str, chunk: &str) -> bool {
     })
 }
 
+/// Checks the `file.comment` state, which puts the comment character before each line that matches
+/// `regex`.
+///
+/// Fails if no line matches in either commented or uncommented form, unless `ignore_missing` is
+/// set.
 pub(super) fn comment(host: &Host, args: &Args) -> Looked {
     let name = absolute(host, args, "name")?;
     let pattern = CommentPattern::read(args)?;
     let Some(file) = TextFile::read(host, args, &name)? else { return text::not_found(&name) };
+
+    // A pattern that is not anchored with `^` also matches indented lines.
     let indent =
         if pattern.regex.trim_start_matches("(?i)").starts_with('^') { "" } else { r"\s*" };
-    let sign = &pattern.sign;
-    let active = pattern.behind(indent)?;
+    let comment_char = &pattern.sign;
+    let uncommented = pattern.behind(indent)?;
     let mut new = String::new();
     for line in file.text.split_inclusive('\n') {
-        let is_active = !line.trim_start().starts_with(sign) && active.begins(line)?;
-        new.extend([if is_active { sign } else { "" }, line]);
+        let needs_comment =
+            !line.trim_start().starts_with(comment_char) && uncommented.begins(line)?;
+        new.extend([if needs_comment { comment_char } else { "" }, line]);
     }
 
-    if new == file.text && !pattern.behind(&(Regex::escape(sign) + indent))?.is_in(&new)? {
+    // If nothing changed, the pattern must at least match a line that is already commented.
+    if new == file.text && !pattern.behind(&(Regex::escape(comment_char) + indent))?.is_in(&new)? {
         if args.flag("ignore_missing", false)? {
             return Found::as_wanted("Pattern not found and ignore_missing set to True");
         }
@@ -116,6 +134,10 @@ pub(super) fn comment(host: &Host, args: &Args) -> Looked {
     )
 }
 
+/// Checks the `file.uncomment` state, which removes the comment character from each commented line
+/// that matches `regex`.
+///
+/// Fails if no line matches in either commented or uncommented form.
 pub(super) fn uncomment(host: &Host, args: &Args) -> Looked {
     let name = absolute(host, args, "name")?;
     let pattern = CommentPattern::read(args)?;
@@ -125,7 +147,7 @@ pub(super) fn uncomment(host: &Host, args: &Args) -> Looked {
     let mut new = String::new();
     for line in file.text.split_inclusive('\n') {
         new += if commented.begins(line)? {
-            line.trim_start_matches(|letter| pattern.sign.contains(letter))
+            line.trim_start_matches(|character| pattern.sign.contains(character))
         } else {
             line
         };
@@ -142,9 +164,10 @@ pub(super) fn uncomment(host: &Host, args: &Args) -> Looked {
     )
 }
 
-/// The arguments `regex` and `char`.
+/// The `regex` and `char` arguments of `file.comment` and `file.uncomment`.
 struct CommentPattern {
     regex: String,
+    /// The text that starts a comment, `#` by default.
     sign: String,
 }
 
@@ -156,7 +179,8 @@ impl CommentPattern {
         })
     }
 
-    /// The pattern with `prefix` in the place of its `^`.
+    /// Compiles the pattern with `prefix` in place of its leading `^`. An inline flag such as
+    /// `(?i)` stays at the front.
     fn behind(&self, prefix: &str) -> Result<Regex, ArgumentError> {
         let flags = ["(?i)", "(?m)", "(?s)", "(?x)"]
             .into_iter()
@@ -168,6 +192,7 @@ impl CommentPattern {
         ))
     }
 
+    /// Reports the missing pattern as a prerequisite that an earlier state could still provide.
     fn not_found(&self) -> Looked {
         Found::lacking(format!("{}: Pattern not found", self.regex))
     }

@@ -1,4 +1,5 @@
-//! `file.managed` and `file.serialize`: one file with its content, owner and mode.
+//! The `file.managed` and `file.serialize` states, which manage the content, owner and mode of one
+//! file.
 
 use super::content::Content;
 use super::{Ownership, absolute, attributes, diff, ensure_parent, ownership};
@@ -12,16 +13,22 @@ use std::fs::Metadata;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// A file that a state manages, as the look found it.
+/// A file that a state manages, with its condition at the time of the check.
 struct Managed {
     args: Args,
+    /// The absolute path in the state's `name` argument.
     name: String,
-    /// Where the content goes: behind the link at `name`, if that is followed.
+    /// The path to write to. This is the link's target if `name` is a symlink that is followed, and
+    /// otherwise `name`.
     path: PathBuf,
+    /// The metadata of `path`, or `None` if it does not exist.
     found: Option<Metadata>,
+    /// The desired owner and mode.
     ownership: Ownership,
 }
 
+/// Checks the `file.managed` state. A remote source is downloaded only if it is needed for the
+/// comparison.
 pub(super) fn look(host: &Host, args: &Args) -> Looked {
     args.at_most_one(&["source", "contents", "contents_pillar", "contents_grains"])?;
     let has_source = args.filled("source").is_some();
@@ -29,6 +36,8 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
         has_source && args.text("mode")?.is_some_and(|mode| mode.eq_ignore_ascii_case("keep"));
     let mut file =
         Managed::find(host, args, if keeps_mode { None } else { ownership::mode(args, "mode")? })?;
+
+    // Handle the cases that need no source file.
     if let Some(comment) = file.left_out(host)? {
         return Found::as_wanted(comment);
     }
@@ -40,27 +49,28 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
     }
 
     let origin = Origin::choose(host, args)?;
-    if let Some(complaint) = origin.lacking(host) {
-        return Found::lacking(complaint);
+    if let Some(problem) = origin.lacking(host) {
+        return Found::lacking(problem);
     }
 
     if origin.is_remote() {
         let checksum = origin.checksum(host)?.filter(|_| args.filled("template").is_none());
         let Some(old) = host.open(&file.path)? else {
-            // The look needs no download to know that a file is new.
+            // The file is new, so the download can wait until the change is applied.
             return Found::differs(file.foretold(json!({"newfile": file.name})), move |host| {
                 let content = Content::of_source(host, &file.args, &origin, &file.name)?;
                 file.compare(host, Some(content))?.act(host)
             });
         };
 
-        if checksum
-            .map_or(Ok(false), |checksum| checksum.matches(old))
-            .map_err(cannot("read", &file.name))?
+        // If the file already has the expected checksum, skip the download.
+        if let Some(checksum) = checksum
+            && checksum.matches(old).map_err(cannot("read", &file.name))?
         {
             return file.compare(host, None);
         }
     } else if keeps_mode {
+        // `mode: keep` copies the mode of the source.
         let source =
             origin.fetch(host)?.open()?.metadata().map_err(cannot("look at", &origin.url))?;
         file.ownership.mode = origin.mode(host)?.or(Permissions::of(&source).mode);
@@ -70,6 +80,7 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
     file.compare(host, Some(content))
 }
 
+/// Checks the `file.serialize` state.
 pub(super) fn serialize(host: &Host, args: &Args) -> Looked {
     let file = Managed::find(host, args, ownership::mode(args, "mode")?)?;
     if let Some(comment) = file.left_out(host)? {
@@ -80,47 +91,55 @@ pub(super) fn serialize(host: &Host, args: &Args) -> Looked {
 }
 
 impl Managed {
+    /// Looks up the file that the `name` argument refers to. `mode` is its desired mode.
+    ///
+    /// Also validates `dir_mode` and `attrs`, so that a mistake in them fails the check.
     fn find(host: &Host, args: &Args, mode: Option<u32>) -> Result<Self, FunctionError> {
         let name = absolute(host, args, "name")?;
         let mut path = PathBuf::from(&name);
-        let mut found = host.symlink_metadata(&path)?;
-        if args.flag("follow_symlinks", true)? && found.as_ref().is_some_and(Metadata::is_symlink) {
+        let mut metadata = host.symlink_metadata(&path)?;
+        if args.flag("follow_symlinks", true)?
+            && metadata.as_ref().is_some_and(Metadata::is_symlink)
+        {
             path = host.follow(&name)?;
-            found = host.symlink_metadata(&path)?;
+            metadata = host.symlink_metadata(&path)?;
         }
 
         let ownership = Ownership::read(args)?.with_mode(mode);
         ownership.of_parents(args)?;
         attributes::wanted_flags(args)?;
-        Ok(Self { args: args.clone(), found, name, path, ownership })
+        Ok(Self { args: args.clone(), found: metadata, name, path, ownership })
     }
 
-    /// The comment for a file that `create: False` leaves out.
+    /// Returns the state's comment if the file is skipped because it is missing and `create` is
+    /// false. Fails if the path is a directory.
     fn left_out(&self, host: &Host) -> Result<Option<String>, FunctionError> {
         let name = &self.name;
         if !self.args.flag("create", true)? && !host.is_file(name) {
             return Ok(Some(format!("File {name} is not present and is not set for creation")));
         }
-        if self.found.as_ref().is_some_and(|found| !found.is_file()) && host.is_dir(name) {
+        if self.found.as_ref().is_some_and(|metadata| !metadata.is_file()) && host.is_dir(name) {
             return Err(FunctionError::Failed(format!("Specified target {name} is a directory")));
         }
         Ok(None)
     }
 
+    /// Returns the result that a dry run reports for `changes`.
     fn foretold(&self, changes: Value) -> StateResult {
         let note = "Note: No changes made, actual changes may\nbe different due to other states.";
         StateResult::new(format!("The file {} is set to be changed\n{note}", self.name), changes)
     }
 
-    /// Without `content`, any content will do.
+    /// Compares the file with the desired content, owner, mode and attributes, and returns the
+    /// change that is needed. If `content` is `None`, any content is accepted.
     fn compare(self, host: &Host, content: Option<Content>) -> Looked {
         let name = &self.name;
         let args = &self.args;
 
-        let Some(found) = &self.found else { return self.create(host, content) };
+        let Some(metadata) = &self.found else { return self.create(host, content) };
         let mut changes = Map::new();
         let mut is_ignored = false;
-        if content.is_some() && found.is_symlink() {
+        if content.is_some() && metadata.is_symlink() {
             changes.insert("diff".into(), "Replace symbolic link with regular file".into());
         } else if let Some(content) = &content
             && let Some([old, new]) = content.differs_from(host.open_existing(&self.path)?, name)?
@@ -129,7 +148,7 @@ impl Managed {
             is_ignored = diff::is_ignored(args, &old, &new)?;
         }
 
-        changes.extend(self.ownership.changes(host, found));
+        changes.extend(self.ownership.changes(host, metadata));
         changes.extend(attributes::changes(host, args, &self.path)?);
 
         if changes.is_empty() {
@@ -141,6 +160,8 @@ impl Managed {
             return Found::as_wanted(format!("File {name} {state}"));
         }
 
+        // Rewrite the file only if its content differs. If the only difference is one that the
+        // `ignore_*` arguments cover, states that watch this one are not triggered.
         let content = content.filter(|_| changes.contains_key("diff"));
         let skip_req = is_ignored && changes.len() == 1;
         let report = StateResult {
@@ -152,39 +173,44 @@ impl Managed {
         })
     }
 
+    /// Returns the change that creates the missing file. Without `content`, the file is created
+    /// empty.
     fn create(self, host: &Host, content: Option<Content>) -> Looked {
         let name = &self.name;
         let args = &self.args;
 
-        let mut foretold = json!({"newfile": name});
+        let mut predicted = json!({"newfile": name});
         let mut comment = format!("File {name} updated");
         let mut changes = json!({"diff": "New file"});
         match &content {
             None => {
-                (changes, comment) =
-                    (json!({"new": format!("file {name} created")}), "Empty file".into())
+                changes = json!({"new": format!("file {name} created")});
+                comment = "Empty file".into();
             }
             Some(content) if args.flag("new_file_diff", false)? => {
                 let [old, new] = content.differs_from(io::empty(), name)?.unwrap_or_default();
                 changes = json!({"diff": diff::shown(args, &old, &new)?});
-                foretold = changes.clone();
+                predicted = changes.clone();
             }
             Some(_) => {}
         }
 
-        // Salt reports how the file differs from the private one that it begins with.
+        // Salt starts from a temporary file that belongs to the minion's user and has mode 0600. It
+        // reports the owner and mode that differ from that file, so do the same.
         let private = Permissions::own().or(Permissions::mode(0o600));
         let mode = self.ownership.mode.or(args.filled("source").map(|_| 0o666 & !host.umask()));
         for (key, value) in self.ownership.with_mode(mode).changes_from(host, private) {
             changes[key] = value;
         }
 
-        Found::differs(self.foretold(foretold), move |host| {
+        Found::differs(self.foretold(predicted), move |host| {
             self.act(host, content.or(Some(Content::Bytes(Vec::new()))))?;
             Ok(StateResult::new(comment, changes))
         })
     }
 
+    /// Writes `content` to the file with the desired owner, mode and attributes. If `content` is
+    /// `None`, sets only those and keeps the file's content.
     fn act(&self, host: &HostMut, content: Option<Content>) -> Result<(), FunctionError> {
         let args = &self.args;
         let path = &self.path;
@@ -196,14 +222,15 @@ impl Managed {
         };
 
         if host.link(path).is_some()
-            && let Ok(Some(behind)) = host.metadata(path)
-            && behind.is_file()
+            && let Ok(Some(target)) = host.metadata(path)
+            && target.is_file()
         {
-            // What replaces a link is as private as the file that the link led to, and never
-            // set-id. A refused link passes nothing on.
-            let behind = Permissions::of(&behind);
+            // A file that replaces a symlink inherits the owner and mode of the link's target, so
+            // that it is equally private. It never inherits set-id bits, and it inherits nothing
+            // through an unsafe link.
+            let target = Permissions::of(&target);
             permissions = permissions
-                .or(Permissions { mode: behind.mode.map(|mode| mode & 0o777), ..behind });
+                .or(Permissions { mode: target.mode.map(|mode| mode & 0o777), ..target });
         }
 
         self.check(host, &content, permissions)?;
@@ -221,19 +248,23 @@ impl Managed {
         })
     }
 
-    /// Runs `check_cmd` on a copy. The copy is its owner's alone: the directory of the real file
-    /// may be what keeps it secret.
+    /// Runs each `check_cmd` on a temporary copy of the new content, and fails if one exits with an
+    /// error.
+    ///
+    /// The copy gives no permissions to other users, because the real file may be protected only by
+    /// its directory.
     fn check(
         &self,
         host: &HostMut,
         content: &Content,
         permissions: Permissions,
     ) -> Result<(), FunctionError> {
-        for command in self
-            .args
-            .filled("check_cmd")
-            .map_or(Ok(Vec::new()), |_| self.args.texts("check_cmd"))?
-        {
+        if self.args.filled("check_cmd").is_none() {
+            return Ok(());
+        }
+
+        for command in self.args.texts("check_cmd")? {
+            // Write the content to a temporary file.
             let dir = self
                 .args
                 .filled_text("tmp_dir")?
@@ -252,33 +283,40 @@ impl Managed {
             );
 
             let copy = copy.map_err(cannot("write a copy for check_cmd to", dir))?;
+
+            // Run the command with the path of the copy as its last argument.
             let line = format!("{} \"$1\"", command.trim_end());
             let shell = host.grain("shell").unwrap_or("/bin/sh");
-            let ran = host.run(&Program::new(shell).args([
+            let finished = host.run(&Program::new(shell).args([
                 "-c",
                 &line,
                 shell,
                 &copy.path().to_string_lossy(),
             ]))?;
 
-            if ran.retcode != 0 {
-                let said: String = [ran.stdout, ran.stderr]
+            if finished.retcode != 0 {
+                let output: String = [finished.stdout, finished.stderr]
                     .iter()
                     .filter(|text| !text.is_empty())
                     .flat_map(|text| ["\n", text])
                     .collect();
-                return Err(FunctionError::Failed(format!("check_cmd execution failed{said}")));
+                return Err(FunctionError::Failed(format!("check_cmd execution failed{output}")));
             }
         }
 
         Ok(())
     }
 
-    /// With `backup: minion`, keeps the old content under its path and the time.
+    /// If `backup` is `minion` or `both`, copies the existing file into the minion's cache. The
+    /// copy is named after the file's path and the current time.
     fn back_up(&self, host: &HostMut) -> Result<(), FunctionError> {
-        let is_asked =
-            self.args.get("backup").is_some_and(|place| place == "minion" || place == "both");
-        let Some(found) = self.found.as_ref().filter(|found| is_asked && found.is_file()) else {
+        let is_requested = self
+            .args
+            .get("backup")
+            .is_some_and(|location| location == "minion" || location == "both");
+        let Some(metadata) =
+            self.found.as_ref().filter(|metadata| is_requested && metadata.is_file())
+        else {
             return Ok(());
         };
 
@@ -291,6 +329,6 @@ impl Managed {
             host.resolve(&self.path).display()
         ));
         host.create_cache_dir(backup.parent().unwrap_or(Path::new(CACHE_DIR)))?;
-        host.replace(&backup, &mut host.open_existing(&self.path)?, Permissions::of(found))
+        host.replace(&backup, &mut host.open_existing(&self.path)?, Permissions::of(metadata))
     }
 }

@@ -1,10 +1,11 @@
-//! `file.*`: files, directories and links. This file has the table of states; [`functions`] has
-//! what people run by hand.
+//! The `file.*` states and functions, which manage files, directories and links. This file lists
+//! the states, and [`functions`] has the execution functions.
 //!
-//! **Invariants.** Content is replaced in one step, with its owner and mode already set. Links are
-//! followed by the rule of [`crate::paths`]. Names in a directory may be any bytes.
+//! A file's content is replaced atomically, by a new file that already has its owner and mode. As a
+//! consequence, other hard links to an edited file keep the old content.
 //!
-//! **Caveat.** An edited file is a new file: other hard links keep the old content.
+//! Symlinks are followed only where [`crate::paths`] considers it safe. File names need not be
+//! valid UTF-8.
 
 mod accumulated;
 mod attributes;
@@ -219,8 +220,10 @@ pub(super) const STATES: &[State] = &[
     ),
 ];
 
-/// An argument that is an absolute path, with `~` and `~user` expanded and without a slash at its
-/// end.
+/// Returns the path in the argument called `argument`, with `~` and `~user` expanded and trailing
+/// slashes removed.
+///
+/// Fails if the argument is missing or the path is not absolute.
 pub(crate) fn absolute(host: &Host, args: &Args, argument: &str) -> Result<String, ArgumentError> {
     let path = expand_home(host, &args.required_text(argument)?);
     if !path.starts_with('/') {
@@ -229,6 +232,8 @@ pub(crate) fn absolute(host: &Host, args: &Args, argument: &str) -> Result<Strin
     Ok(format!("/{}", path.trim_matches('/')))
 }
 
+/// Replaces a leading `~` or `~user` with that user's home directory. Returns `path` unchanged if
+/// the user is unknown.
 fn expand_home(host: &Host, path: &str) -> String {
     let Some(rest) = path.strip_prefix('~') else { return path.into() };
     let (user, rest) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
@@ -237,14 +242,16 @@ fn expand_home(host: &Host, path: &str) -> String {
     home.map_or_else(|| path.into(), |home| home + rest)
 }
 
-/// Makes sure of the directory that `path` lies in: makes it if `makedirs` says so, and otherwise
-/// fails with `complaint`.
+/// Ensures that the parent directory of `path` exists.
+///
+/// If it is missing and the `makedirs` argument is set, creates it with the owner and mode in
+/// `dirs`. Without `makedirs`, fails with the message `missing_message`.
 fn ensure_parent(
     host: &HostMut,
     args: &Args,
     path: &Path,
     dirs: &Ownership,
-    complaint: &str,
+    missing_message: &str,
 ) -> Result<(), FunctionError> {
     host.check_parents(path)?;
     match path.parent().filter(|parent| !host.is_dir(parent)) {
@@ -252,6 +259,6 @@ fn ensure_parent(
         Some(parent) if args.flag("makedirs", false)? => {
             host.create_dirs_with(parent, dirs.permissions(host)?)
         }
-        Some(_) => Err(FunctionError::Failed(complaint.into())),
+        Some(_) => Err(FunctionError::Failed(missing_message.into())),
     }
 }

@@ -1,12 +1,15 @@
-//! The arguments `user`, `group` and `mode`. Names become numbers only when a state acts: an
-//! earlier state may still add the user.
+//! The `user`, `group` and `mode` arguments of file states.
+//!
+//! A user or group has to exist only when the change is applied, because an earlier state may still
+//! create it.
 
 use crate::host::Permissions;
 use crate::{Args, ArgumentError, FunctionError, Host};
 use saltern_wire::{Map, Value};
 use std::fs::Metadata;
 
-/// The owner and mode that a state asks for.
+/// The owner, group and mode that a state requests for a file. A field that is `None` is not
+/// managed.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Ownership {
     pub(crate) user: Option<String>,
@@ -15,7 +18,10 @@ pub(crate) struct Ownership {
 }
 
 impl Ownership {
-    /// Reads `user`, or its old name `owner`, and `group`.
+    /// Reads the `user` argument (or its old name `owner`) and the `group` argument. The mode is
+    /// left unset.
+    ///
+    /// Fails if one of them is not text.
     pub(crate) fn read(args: &Args) -> Result<Self, ArgumentError> {
         let user = args.filled_text("user")?.or(args.filled_text("owner")?);
         Ok(Self { user, group: args.filled_text("group")?, mode: None })
@@ -25,47 +31,63 @@ impl Ownership {
         Self { mode, ..self.clone() }
     }
 
-    /// With the minion's user where none is named, and with the user's own group where none is
-    /// named.
+    /// Fills in defaults: the minion's own user if no user is set, and the user's primary group if
+    /// no group is set.
     pub(super) fn completed(self, host: &Host) -> Self {
         let user = self.user.unwrap_or_else(|| own_user(host));
         let group = self.group.or_else(|| host.primary_gid(&user).map(|gid| host.group_name(gid)));
         Self { user: Some(user), group, mode: self.mode }
     }
 
-    /// For the directories that `makedirs` makes above a file: `dir_mode`, or the file's mode with
-    /// `x` wherever it gives any right.
+    /// Returns the ownership for the parent directories that `makedirs` creates.
+    ///
+    /// Their mode is `dir_mode`. By default, it is the file's mode, plus execute permission for
+    /// each class of user that may read or write.
+    ///
+    /// Fails if `dir_mode` is not a valid mode.
     pub(super) fn of_parents(&self, args: &Args) -> Result<Self, ArgumentError> {
         let searchable = |mode: u32| (mode & 0o777) | ((mode >> 1 | mode >> 2) & 0o111);
         Ok(self.with_mode(mode(args, "dir_mode")?.or(self.mode.map(searchable))))
     }
 
-    /// What has to change on a file, as Salt reports it.
-    pub(crate) fn changes(&self, host: &Host, found: &Metadata) -> Map {
-        let has = Permissions::of(found);
+    /// Returns the changes to owner, group and mode that a file with this metadata needs, in the
+    /// form that Salt reports. The mode of a symlink is ignored.
+    pub(crate) fn changes(&self, host: &Host, metadata: &Metadata) -> Map {
+        let current = Permissions::of(metadata);
         self.changes_from(
             host,
-            if found.is_symlink() { Permissions { mode: self.mode, ..has } } else { has },
+            if metadata.is_symlink() {
+                Permissions { mode: self.mode, ..current }
+            } else {
+                current
+            },
         )
     }
 
-    /// The same for a file that has these permissions.
-    pub(super) fn changes_from(&self, host: &Host, has: Permissions) -> Map {
-        let shown =
+    /// Returns the changes to owner, group and mode that a file with the permissions `current`
+    /// needs, in the form that Salt reports.
+    pub(super) fn changes_from(&self, host: &Host, current: Permissions) -> Map {
+        let to_json =
             |name: &String| name.parse::<u32>().map_or_else(|_| name.as_str().into(), Value::from);
         let changes = [
-            ("user", self.user.as_ref().filter(|user| host.uid(user) != has.uid).map(shown)),
-            ("group", self.group.as_ref().filter(|group| host.gid(group) != has.gid).map(shown)),
+            ("user", self.user.as_ref().filter(|user| host.uid(user) != current.uid).map(to_json)),
+            (
+                "group",
+                self.group.as_ref().filter(|group| host.gid(group) != current.gid).map(to_json),
+            ),
             (
                 "mode",
                 self.mode
-                    .filter(|_| self.mode != has.mode)
+                    .filter(|_| self.mode != current.mode)
                     .map(|mode| format!("{mode:04o}").into()),
             ),
         ];
         changes.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?))).collect()
     }
 
+    /// Resolves the user and group names to numeric ids.
+    ///
+    /// Fails if the user or the group does not exist.
     pub(crate) fn permissions(&self, host: &Host) -> Result<Permissions, FunctionError> {
         let unknown = |kind: &str, name: &str| {
             FunctionError::Failed(format!("{kind} {name} is not available: create it first"))
@@ -86,8 +108,11 @@ impl Ownership {
     }
 }
 
-/// An argument that is a mode. The digits of a number are octal too: Salt's YAML reads `0644` as
-/// 644.
+/// Parses the argument called `argument` as an octal file mode. Returns `None` if it is not set.
+///
+/// A number's digits are read as octal too, because Salt's YAML loader reads `0644` as 644.
+///
+/// Fails if the value is not an octal number up to 7777.
 pub(super) fn mode(args: &Args, argument: &str) -> Result<Option<u32>, ArgumentError> {
     let Some(text) = args.filled_text(argument)? else { return Ok(None) };
     let digits = text.trim_matches(['"', '\'']).trim_start_matches("0o");
@@ -97,6 +122,7 @@ pub(super) fn mode(args: &Args, argument: &str) -> Result<Option<u32>, ArgumentE
     })
 }
 
+/// Returns the name of the user that the minion runs as.
 pub(super) fn own_user(host: &Host) -> String {
     host.user_name(rustix::process::geteuid().as_raw())
 }

@@ -1,5 +1,5 @@
-//! States about whole paths, whatever is in them: `file.absent`, `exists`, `missing`, `touch`,
-//! `copy` and `rename`.
+//! The states that treat a path as a unit, regardless of its content: `file.absent`, `file.exists`,
+//! `file.missing`, `file.touch`, `file.copy` and `file.rename`.
 
 use super::{Ownership, absolute, ensure_parent, ownership};
 use crate::host::Permissions;
@@ -13,16 +13,17 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Component, Path, PathBuf};
 
+/// Checks the `file.absent` state. The root directory is never removed.
 pub(super) fn absent(host: &Host, args: &Args) -> Looked {
     let name = absolute(host, args, "name")?;
-    let Some(found) = host.symlink_metadata(&name)? else {
+    let Some(metadata) = host.symlink_metadata(&name)? else {
         return Found::as_wanted(format!("File {name} is not present"));
     };
-    if found.is_dir() && host.resolve(&name) == Path::new("/") {
+    if metadata.is_dir() && host.resolve(&name) == Path::new("/") {
         return Err(FunctionError::Failed("Refusing to make \"/\" absent".into()));
     }
 
-    let kind = if found.is_dir() { "Directory" } else { "File" };
+    let kind = if metadata.is_dir() { "Directory" } else { "File" };
     let changes = json!({"removed": name});
     Found::differs(
         StateResult::new(format!("{kind} {name} is set for removal"), changes.clone()),
@@ -33,6 +34,7 @@ pub(super) fn absent(host: &Host, args: &Args) -> Looked {
     )
 }
 
+/// Checks the `file.exists` state, which fails if the path does not exist.
 pub(super) fn exists(host: &Host, args: &Args) -> Looked {
     let name = absolute(host, args, "name")?;
     match host.file_type(&name)? {
@@ -41,6 +43,7 @@ pub(super) fn exists(host: &Host, args: &Args) -> Looked {
     }
 }
 
+/// Checks the `file.missing` state, which fails if the path exists.
 pub(super) fn missing(host: &Host, args: &Args) -> Looked {
     let name = absolute(host, args, "name")?;
     match host.file_type(&name)? {
@@ -49,14 +52,16 @@ pub(super) fn missing(host: &Host, args: &Args) -> Looked {
     }
 }
 
+/// Checks the `file.touch` state, which creates a missing file and sets its access and modification
+/// times. A time that is not given is set to the current time.
 pub(super) fn touch(host: &Host, args: &Args) -> Looked {
     let name = absolute(host, args, "name")?;
     let args = args.clone();
-    let found = host.metadata(&name)?;
+    let metadata = host.metadata(&name)?;
     let times = [args.integer("atime")?, args.integer("mtime")?];
-    let report = match &found {
+    let report = match &metadata {
         None => StateResult::new(format!("Created empty file {name}"), json!({"new": name})),
-        Some(found) if times == [Some(found.atime()), Some(found.mtime())] => {
+        Some(metadata) if times == [Some(metadata.atime()), Some(metadata.mtime())] => {
             return Found::as_wanted(format!("File {name} exists and has the correct times"));
         }
         Some(_) => {
@@ -68,7 +73,7 @@ pub(super) fn touch(host: &Host, args: &Args) -> Looked {
         StateResult::new(format!("File {name} is set to be touched"), report.changes.clone()),
         move |host| {
             let path = host.follow(&name)?;
-            if found.is_none() {
+            if metadata.is_none() {
                 ensure_parent(host, &args, &path, &Ownership::default(), &no_parent(&path))?;
                 host.replace(&path, &mut io::empty(), Permissions::default())?;
             }
@@ -78,19 +83,23 @@ pub(super) fn touch(host: &Host, args: &Args) -> Looked {
                 tv_nsec: time.map_or(UTIME_NOW, |_| 0),
             });
             let times = Timestamps { last_access, last_modification };
-            host.at("touch", &path, |place| place.set_times(&times))?;
+            host.at("touch", &path, |location| location.set_times(&times))?;
             Ok(report)
         },
     )
 }
 
+/// Checks the `file.copy` state, which copies a local file or directory to `name`. An existing
+/// `name` is replaced only with `force`.
 pub(super) fn copy(host: &Host, args: &Args) -> Looked {
     let mut name = absolute(host, args, "name")?;
     let source = absolute(host, args, "source")?;
     let args = args.clone();
-    let Some(found) = host.metadata(&source)? else {
+    let Some(metadata) = host.metadata(&source)? else {
         return Found::lacking(format!("Source file \"{source}\" is not present"));
     };
+
+    // With `subdir`, copy into the directory `name`, under the source's file name.
     if args.flag("subdir", false)? && host.is_dir(&name) {
         name += &source[source.rfind('/').unwrap_or(0)..];
     }
@@ -101,11 +110,12 @@ pub(super) fn copy(host: &Host, args: &Args) -> Looked {
     let from = host.follow(&source)?;
     check_apart(host, &from, name.as_ref())?;
 
-    let mode = Permissions::of(&found).mode;
+    // With `preserve`, the copy gets the owner and mode of the source.
+    let mode = Permissions::of(&metadata).mode;
     let owner = if args.flag("preserve", false)? {
         Ownership {
-            user: Some(found.uid().to_string()),
-            group: Some(found.gid().to_string()),
+            user: Some(metadata.uid().to_string()),
+            group: Some(metadata.gid().to_string()),
             mode,
         }
     } else {
@@ -136,6 +146,8 @@ pub(super) fn copy(host: &Host, args: &Args) -> Looked {
     )
 }
 
+/// Checks the `file.rename` state, which moves `source` to `name`. Nothing is done if `source` is
+/// gone, or if `name` exists and `force` is not set.
 pub(super) fn rename(host: &Host, args: &Args) -> Looked {
     let name = absolute(host, args, "name")?;
     let source = absolute(host, args, "source")?;
@@ -171,11 +183,15 @@ pub(super) fn rename(host: &Host, args: &Args) -> Looked {
     )
 }
 
+/// Returns the state's comment if the target `name` exists and must be left alone because `force`
+/// is not set.
 fn occupied(host: &Host, args: &Args, name: &str) -> Result<Option<String>, FunctionError> {
-    let stays = !args.flag("force", false)? && host.symlink_metadata(name)?.is_some();
-    Ok(stays.then(|| format!("The target file \"{name}\" exists and will not be overwritten")))
+    let is_protected = !args.flag("force", false)? && host.symlink_metadata(name)?.is_some();
+    Ok(is_protected
+        .then(|| format!("The target file \"{name}\" exists and will not be overwritten")))
 }
 
+/// Returns the error message for a missing parent directory of `path`.
 pub(super) fn no_parent(path: &Path) -> String {
     format!(
         "The target directory {} is not present: set makedirs",
@@ -183,14 +199,18 @@ pub(super) fn no_parent(path: &Path) -> String {
     )
 }
 
-/// Refuses two paths of which one holds the other: making room for one would destroy the other.
+/// Fails if `from` and `to` are the same path or one contains the other. Clearing the destination
+/// would then destroy the source.
+///
+/// Symlinks in the parent directories are resolved for the comparison, but the last component is
+/// not.
 pub(super) fn check_apart(host: &Host, from: &Path, to: &Path) -> Result<(), FunctionError> {
-    let [a, b] = [from, to].map(|path| match path.parent().zip(path.file_name()) {
+    let [real_from, real_to] = [from, to].map(|path| match path.parent().zip(path.file_name()) {
         Some((parent, name)) => host.resolve(parent).join(name),
         None => host.resolve(path),
     });
 
-    if a.starts_with(&b) || b.starts_with(&a) {
+    if real_from.starts_with(&real_to) || real_to.starts_with(&real_from) {
         return Err(FunctionError::Failed(format!(
             "{} and {} lie within each other: choose another place",
             from.display(),
@@ -200,20 +220,25 @@ pub(super) fn check_apart(host: &Host, from: &Path, to: &Path) -> Result<(), Fun
     Ok(())
 }
 
-/// Copies a file, a link or a directory. All of it gets the owner of `permissions`, and its top the
-/// mode; the rest is as in the original.
+/// Recursively copies a file, symlink or directory. Does nothing if `from` does not exist.
+///
+/// The owner in `permissions` applies to everything that is copied, and the mode only to `to`
+/// itself. Unset values are taken from the original.
+///
+/// Fails if a path cannot be read or written.
 pub(super) fn copy_tree(
     host: &HostMut,
     from: &Path,
     to: &Path,
     permissions: Permissions,
 ) -> Result<(), FunctionError> {
-    let Some(found) = host.symlink_metadata(from)? else { return Ok(()) };
-    let own = permissions.or(Permissions::of(&found));
+    let Some(metadata) = host.symlink_metadata(from)? else { return Ok(()) };
+    let final_permissions = permissions.or(Permissions::of(&metadata));
 
     if let Some(target) = host.link(from) {
         host.symlink(to, &target)?;
-    } else if found.is_dir() {
+    } else if metadata.is_dir() {
+        // Keep the directory private until its contents are complete.
         host.create_dirs_with(to, Permissions::mode(0o700))?;
         for child in host.children(from)? {
             let to = to.join(child.file_name().unwrap_or_default());
@@ -223,15 +248,19 @@ pub(super) fn copy_tree(
         return host.replace(
             to,
             &mut host.open_existing(from)?,
-            permissions.over(Permissions::of(&found)),
+            permissions.over(Permissions::of(&metadata)),
         );
     }
 
-    host.set_permissions(to, own)
+    host.set_permissions(to, final_permissions)
 }
 
-/// Moves `from` into the place of whatever is at `to`; to another file system too, unless
-/// `disallow_copy_and_unlink` is set.
+/// Moves `from` to `to`, replacing anything that is there.
+///
+/// Across file systems, the source is copied and then removed, unless the
+/// `disallow_copy_and_unlink` argument is set.
+///
+/// Fails if one path contains the other, or if the move fails.
 pub(super) fn move_over(
     host: &HostMut,
     args: &Args,
@@ -241,27 +270,30 @@ pub(super) fn move_over(
     check_movable(host, from, to)?;
     let may_copy = !args.flag("disallow_copy_and_unlink", false)?;
 
-    // What a rename cannot replace steps aside, and is removed only when its successor is in place.
+    // A rename cannot replace the destination if a directory is involved. Move the old destination
+    // aside, and restore it if the rename fails. It is removed only after its replacement is in
+    // place.
     let aside = to.with_added_extension("saltern-old~");
-    let is_in_the_way =
+    let must_move_aside =
         (host.is_dir(from) || host.is_dir(to)) && host.symlink_metadata(to)?.is_some();
-    let is_moved = host.at("move", from, |from| {
+    let was_renamed = host.at("move", from, |from| {
         let to = host.resolver().locate(to, LastLink::Keep)?;
         let aside = to.sibling(aside.file_name().unwrap_or_default());
-        if is_in_the_way {
+        if must_move_aside {
             to.rename(&aside)?;
         }
         let Err(error) = from.rename(&to) else { return Ok(true) };
-        if is_in_the_way {
+        if must_move_aside {
             aside.rename(&to)?;
         }
         if may_copy && error.kind() == ErrorKind::CrossesDevices { Ok(false) } else { Err(error) }
     })?;
 
-    if is_moved {
-        return if is_in_the_way { host.remove(aside) } else { Ok(()) };
+    if was_renamed {
+        return if must_move_aside { host.remove(aside) } else { Ok(()) };
     }
 
+    // The paths are on different file systems, so copy the source and then remove it.
     build_beside(host, to, |unfinished| {
         let copy =
             Program::new("cp").args(["-aT", "--"]).path_arg("", host.path(from), Access::Entry);
@@ -270,8 +302,10 @@ pub(super) fn move_over(
     host.remove(from)
 }
 
-/// Has `build` make what goes to `to` under another name first: half a directory under the right
-/// one would pass for whole in the next run.
+/// Calls `build` to create a file or directory at a temporary path, then renames the result to
+/// `to`.
+///
+/// Without this, the next run would mistake a partly copied directory for a complete one.
 fn build_beside(
     host: &HostMut,
     to: &Path,
@@ -284,14 +318,19 @@ fn build_beside(
     built.and(host.remove(&unfinished))
 }
 
-/// Also refuses to move a link over what it leads to.
+/// Fails if moving `from` to `to` would destroy the source. This is the case if one path contains
+/// the other, or if `from` is a symlink whose target would be replaced.
 fn check_movable(host: &Host, from: &Path, to: &Path) -> Result<(), FunctionError> {
     check_apart(host, from, to)?;
-    let behind = host.resolve(from);
-    if behind.starts_with(host.resolve(to)) { check_apart(host, &behind, to) } else { Ok(()) }
+    let target = host.resolve(from);
+    if target.starts_with(host.resolve(to)) { check_apart(host, &target, to) } else { Ok(()) }
 }
 
-/// Where `backupname` puts what is in the way at `name`.
+/// Returns the path to which the `backupname` argument moves the existing file at `name`, or `None`
+/// if the argument is not set.
+///
+/// Fails if `backupname` is neither an absolute path nor a plain file name, or if that path exists
+/// and `force` is not set.
 pub(super) fn backup_place(
     host: &Host,
     args: &Args,
@@ -305,17 +344,17 @@ pub(super) fn backup_place(
         .into());
     }
 
-    let place = Path::new(name).with_file_name(&given);
-    if host.symlink_metadata(&place)?.is_some() && !args.flag("force", false)? {
+    let location = Path::new(name).with_file_name(&given);
+    if host.symlink_metadata(&location)?.is_some() && !args.flag("force", false)? {
         return Err(FunctionError::Failed(format!(
             "File exists where the backup target {given} should go: set force"
         )));
     }
 
-    Ok(Some(place))
+    Ok(Some(location))
 }
 
-/// A path without `.` and `..`, by its text alone.
+/// Removes `.` and `..` components from `path` where possible, without accessing the file system.
 pub(super) fn normalized(path: &Path) -> PathBuf {
     let mut parts = Vec::new();
     for part in path.components() {

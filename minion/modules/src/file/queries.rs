@@ -1,4 +1,4 @@
-//! The functions of `file` that only look: at a file, or at the text of a path.
+//! The read-only `file.*` execution functions. They inspect files or manipulate path strings.
 
 use super::{TextFile, expand_home, find, paths, replace};
 use crate::host::cannot;
@@ -83,6 +83,7 @@ pub(crate) const QUERIES: &[Function] = &[
     }),
 ];
 
+/// Wraps `value` as the successful return of an execution function.
 pub(super) fn answer(value: impl Into<Value>) -> Outcomes {
     Ok(value.into().into())
 }
@@ -91,17 +92,20 @@ pub(super) fn not_found(path: &str) -> FunctionError {
     FunctionError::Failed(format!("Path not found: {path}"))
 }
 
+/// Returns the `path` argument with `~` expanded.
+///
+/// Fails if the argument is missing, or if a parent directory is reached through an unsafe link.
 pub(super) fn path(host: &Host, args: &Args) -> Result<String, FunctionError> {
     let path = expand_home(host, &args.required_text("path")?);
     host.check_parents(&path)?;
     Ok(path)
 }
 
-/// The letter of `find -type` and Salt's word for what a file is.
-pub(super) fn kind(found: &Metadata) -> (char, &'static str) {
+/// Returns a file's type in two forms: the letter that `find -type` uses, and Salt's name for it.
+pub(super) fn kind(metadata: &Metadata) -> (char, &'static str) {
     use rustix::fs::FileType;
 
-    match FileType::from_raw_mode(found.mode()) {
+    match FileType::from_raw_mode(metadata.mode()) {
         FileType::Directory => ('d', "dir"),
         FileType::Symlink => ('l', "link"),
         FileType::Fifo => ('p', "pipe"),
@@ -112,28 +116,32 @@ pub(super) fn kind(found: &Metadata) -> (char, &'static str) {
     }
 }
 
+/// Returns the result of `file.stats` for the `path` argument: the file's owner, mode, size, times
+/// and type, and its hash if `hash_type` is set.
 fn stats(host: &Host, args: &Args) -> Result<Value, FunctionError> {
     let path = path(host, args)?;
     let follows = args.flag("follow_symlinks", true)?;
     let target = if follows { host.follow(&path)? } else { paths::normalized(path.as_ref()) };
-    let found = host
+
+    // For a dangling symlink, describe the link itself.
+    let metadata = host
         .symlink_metadata(&target)?
         .or(host.symlink_metadata(&path)?)
         .ok_or_else(|| not_found(&path))?;
 
     let time = |seconds: i64, nanos: i64| seconds as f64 + nanos as f64 / 1e9;
     let mut stats = json!({
-        "inode": found.ino(),
-        "uid": found.uid(),
-        "gid": found.gid(),
-        "group": host.group_name(found.gid()),
-        "user": host.user_name(found.uid()),
-        "atime": time(found.atime(), found.atime_nsec()),
-        "mtime": time(found.mtime(), found.mtime_nsec()),
-        "ctime": time(found.ctime(), found.ctime_nsec()),
-        "size": found.len(),
-        "mode": format!("{:04o}", found.mode() & 0o7777),
-        "type": kind(&found).1,
+        "inode": metadata.ino(),
+        "uid": metadata.uid(),
+        "gid": metadata.gid(),
+        "group": host.group_name(metadata.gid()),
+        "user": host.user_name(metadata.uid()),
+        "atime": time(metadata.atime(), metadata.atime_nsec()),
+        "mtime": time(metadata.mtime(), metadata.mtime_nsec()),
+        "ctime": time(metadata.ctime(), metadata.ctime_nsec()),
+        "size": metadata.len(),
+        "mode": format!("{:04o}", metadata.mode() & 0o7777),
+        "type": kind(&metadata).1,
         "target": target.to_string_lossy(),
     });
 
@@ -144,10 +152,15 @@ fn stats(host: &Host, args: &Args) -> Result<Value, FunctionError> {
     Ok(stats)
 }
 
+/// Returns the field `key` of the result of `file.stats`.
 fn stat(host: &Host, args: &Args, key: &str) -> Outcomes {
     answer(stats(host, args)?[key].take())
 }
 
+/// Returns the hex digest of the file in the `path` argument. The argument called `argument` names
+/// the algorithm, which defaults to SHA-256.
+///
+/// Fails if the algorithm is unknown or the file cannot be read.
 pub(super) fn hash(host: &Host, args: &Args, argument: &str) -> Result<String, FunctionError> {
     let path = path(host, args)?;
     let name = args.text(argument)?.unwrap_or_else(|| "sha256".into());
@@ -168,17 +181,23 @@ fn check_hash(host: &Host, args: &Args) -> Outcomes {
     answer(checksum.matches(host.open_existing(&path)?).map_err(cannot("read", path))?)
 }
 
+/// Implements `file.contains_regex`, which returns whether any line matches. The characters in
+/// `lchar` are stripped from the start of each line first.
 fn contains_regex(host: &Host, args: &Args) -> Outcomes {
     let regex = Regex::new(&args.required_text("regex")?)?;
     let skipped = args.text("lchar")?.unwrap_or_default();
     for line in host.read_text(path(host, args)?)?.unwrap_or_default().split_inclusive('\n') {
-        if regex.is_in(line.trim_start_matches(|letter| skipped.contains(letter)))? {
+        if regex.is_in(line.trim_start_matches(|character| skipped.contains(character)))? {
             return answer(true);
         }
     }
     answer(false)
 }
 
+/// Implements `file.search`, which returns whether `pattern` occurs in the file.
+///
+/// Fails if the pattern is invalid, if the file is not text, or if it is missing and
+/// `ignore_if_missing` is not set.
 pub(super) fn search(host: &Host, args: &Args) -> Outcomes {
     let flag = if args.flag("multiline", false)? { "(?m)" } else { "" };
     let path = path(host, args)?;
@@ -190,18 +209,21 @@ pub(super) fn search(host: &Host, args: &Args) -> Outcomes {
     }
 }
 
+/// Implements `file.dirname` with the behaviour of Python's `os.path.dirname`.
 fn dirname(_: &Host, args: &Args) -> Outcomes {
     let path = args.required_text("path")?;
-    let head = path.trim_end_matches(|letter| letter != '/');
+    let head = path.trim_end_matches(|character| character != '/');
     answer(Some(head.trim_end_matches('/')).filter(|dir| !dir.is_empty()).unwrap_or(head))
 }
 
+/// Implements `file.diskusage`, which returns the total size in bytes of the regular files at or
+/// below `path`. Hard links to the same file count once.
 fn diskusage(host: &Host, args: &Args) -> Outcomes {
     let path = path(host, args)?;
     let all = host
         .walk(&path, usize::MAX)?
         .into_iter()
-        .map(|(_, found)| found)
+        .map(|(_, metadata)| metadata)
         .chain(host.metadata(&path)?);
     let sizes: std::collections::BTreeMap<_, _> =
         all.filter(Metadata::is_file).map(|file| ((file.dev(), file.ino()), file.len())).collect();
@@ -220,8 +242,10 @@ fn readdir(host: &Host, args: &Args) -> Outcomes {
 
 fn readlink(host: &Host, args: &Args) -> Outcomes {
     let path = path(host, args)?;
-    let target =
-        host.resolver().locate(path.as_ref(), LastLink::Keep).and_then(|place| place.read_link());
+    let target = host
+        .resolver()
+        .locate(path.as_ref(), LastLink::Keep)
+        .and_then(|location| location.read_link());
     let target = target.map_err(cannot("read the link", &path))?;
     answer(
         if args.flag("canonicalize", false)? { host.resolve(&path) } else { target }
@@ -229,24 +253,28 @@ fn readlink(host: &Host, args: &Args) -> Outcomes {
     )
 }
 
+/// Implements `file.grep`, which runs `grep` on the files that match the glob `path`.
 fn grep(host: &Host, args: &Args) -> Outcomes {
     let options = args.rest_texts()?;
 
-    // No option that names another file.
+    // Allow only options that cannot make grep read another file.
     crate::args::check_options(
         &options,
         "EFGPivwxclLoqsbHhnarIABCm0123456789",
         &["ignore-case", "invert-match", "count"],
     )?;
+
     let path = path(host, args)?;
     let paths = Some(host.glob(&path)?)
         .filter(|paths| !paths.is_empty())
         .ok_or_else(|| not_found(&path))?;
+
     let grep = Program::new("grep")
         .args(options)
         .args([format!("--regexp={}", args.required_text("pattern")?), "--".into()]);
     let grep =
         paths.iter().fold(grep, |grep, path| grep.path_arg("", host.followed(path), Access::Open));
-    let ran = host.query(&Program { output_bytes_max: host.context.output_bytes_max, ..grep })?;
-    Ok(Returned { value: ran.to_value(), retcode: ran.retcode })
+    let output =
+        host.query(&Program { output_bytes_max: host.context.output_bytes_max, ..grep })?;
+    Ok(Returned { value: output.to_value(), retcode: output.retcode })
 }

@@ -1,5 +1,5 @@
-//! `file.recurse`: a directory of the state tree, as one `file.directory`, `file.managed` or
-//! `file.symlink` for each thing in it.
+//! The `file.recurse` state, which copies a directory from the state tree. Each entry is handled as
+//! a `file.directory`, `file.managed` or `file.symlink` state.
 
 use super::clean::{self, Patterns};
 use super::{absolute, directory, managed, symlink};
@@ -13,7 +13,7 @@ use serde_json::json;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-/// What should be at a path.
+/// The directory, file or symlink that should exist at one path.
 #[derive(PartialEq)]
 enum Item {
     Directory,
@@ -21,15 +21,18 @@ enum Item {
     Link { target: String },
 }
 
-/// By path, so each directory stands before its content.
+/// The desired entries by path. The order of the map puts each directory before its contents.
 type Items = BTreeMap<PathBuf, Item>;
 
 impl Item {
+    /// Checks this entry at `path` with the state for its kind. The arguments of `file.recurse` are
+    /// translated to those of that state.
     fn look(&self, host: &Host, args: &Args, path: &Path) -> Looked {
         let given = |argument: &str| json!(args.get(argument));
         let args = args.clone().with("name", path.to_string_lossy()).with("makedirs", true);
         match self {
-            // The link keeps its owner, by which it is trusted.
+            // Accept a symlink to a directory if it is safe to follow. Do not change its owner,
+            // because the owner determines whether the link is trusted.
             Self::Directory if host.link(path).is_some() && host.is_dir(path) => {
                 host.follow(path).and(Found::as_wanted(""))
             }
@@ -48,7 +51,8 @@ impl Item {
         }
     }
 
-    /// Whether `clean` removes something of another kind first.
+    /// Returns whether `path` holds a file of another type that `clean` must remove before this
+    /// entry can be created.
     fn displaces(&self, host: &Host, args: &Args, path: &Path) -> Result<bool, FunctionError> {
         Ok(args.flag("clean", false)?
             && match self {
@@ -59,6 +63,7 @@ impl Item {
     }
 }
 
+/// Checks the `file.recurse` state by checking each entry of the source directory.
 pub(super) fn look(host: &Host, args: &Args) -> Looked {
     args.refuse("mode", "use file_mode and dir_mode")?;
     let name = absolute(host, args, "name")?;
@@ -73,31 +78,35 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
         items.insert(dir.clone(), Item::Directory);
     }
 
-    let mut strays = Vec::new();
+    // With `clean`, remove what belongs neither to the source nor to a required state.
+    let mut unmanaged = Vec::new();
     if args.flag("clean", false)? {
-        let kept = items.keys().cloned().chain(required(host, args, &dir)?).collect();
-        strays = clean::strays(host, args, &dir, kept)?;
+        let keep = items.keys().cloned().chain(required(host, args, &dir)?).collect();
+        unmanaged = clean::strays(host, args, &dir, keep)?;
     }
 
+    // Check each entry, and remember those that need a change.
     let mut changes = Map::new();
     let mut differing = Items::new();
     for (path, item) in items {
-        let foretold = if item.displaces(host, args, &path)? {
+        let predicted = if item.displaces(host, args, &path)? {
             json!({"diff": "Replaced by what the source has"})
         } else {
             match item.look(host, args, &path)? {
                 Found::AsWanted(_) => continue,
-                found @ (Found::Differs(_) | Found::Unknown(_)) => found.foretell().changes,
+                outcome @ (Found::Differs(_) | Found::Unknown(_)) => outcome.foretell().changes,
             }
         };
 
-        changes.insert(path.display().to_string(), foretold);
+        changes.insert(path.display().to_string(), predicted);
         differing.insert(path, item);
     }
 
-    if !strays.is_empty() {
-        changes
-            .insert("removed".into(), strays.iter().map(|path| path.to_string_lossy()).collect());
+    if !unmanaged.is_empty() {
+        changes.insert(
+            "removed".into(),
+            unmanaged.iter().map(|path| path.to_string_lossy()).collect(),
+        );
     }
     if changes.is_empty() {
         return Found::as_wanted(format!("The directory {name} is in the correct state"));
@@ -107,8 +116,9 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
     Found::differs(
         StateResult::new(format!("The directory {name} is set to be updated"), changes),
         move |host| {
+            // If an entry fails, still report the changes that were made before it.
             let mut changes = Map::new();
-            Ok(match act(host, &args, &dir, &differing, &strays, &mut changes) {
+            Ok(match act(host, &args, &dir, &differing, &unmanaged, &mut changes) {
                 Ok(()) => StateResult::new(format!("Recursively updated {name}"), changes),
                 Err(failure) => StateResult::new(failure.to_string(), changes).failed(),
             })
@@ -116,13 +126,17 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
     )
 }
 
-/// Looks at each item again, so that only one rendered file is in memory at a time.
+/// Creates or updates `items`, removes the `unmanaged` paths below `dir`, and records what it did
+/// in `changes`.
+///
+/// Each item is checked again here instead of reusing the first check, so that only one rendered
+/// file is in memory at a time.
 fn act(
     host: &HostMut,
     args: &Args,
     dir: &Path,
     items: &Items,
-    strays: &[PathBuf],
+    unmanaged: &[PathBuf],
     changes: &mut Map,
 ) -> Result<(), FunctionError> {
     for (path, item) in items {
@@ -132,15 +146,20 @@ fn act(
         changes.insert(path.display().to_string(), item.look(host, args, path)?.act(host)?.changes);
     }
 
-    if !strays.is_empty() {
-        strays.iter().try_for_each(|path| host.remove_below(dir, path))?;
-        changes
-            .insert("removed".into(), strays.iter().map(|path| path.to_string_lossy()).collect());
+    if !unmanaged.is_empty() {
+        unmanaged.iter().try_for_each(|path| host.remove_below(dir, path))?;
+        changes.insert(
+            "removed".into(),
+            unmanaged.iter().map(|path| path.to_string_lossy()).collect(),
+        );
     }
     Ok(())
 }
 
-/// The arguments of `file.managed` for each file that `file.recurse` keeps.
+/// Returns the arguments of an equivalent `file.managed` state for each file that a `file.recurse`
+/// state with `args` manages.
+///
+/// Fails if an argument is malformed or none of the source directories exists.
 pub fn managed_files(
     host: &Host,
     args: &Args,
@@ -155,13 +174,17 @@ pub fn managed_files(
     }))
 }
 
+/// Converts the arguments of `file.recurse` to those of `file.managed` for the file with the URL
+/// `source`.
 fn of_file(args: Args, source: &str) -> Args {
     let mode = json!(args.get("file_mode"));
     args.with("source", source).with("mode", mode)
 }
 
-/// What the first source that exists has for `dir`; with `merge`, what all have, and the earlier
-/// one wins.
+/// Returns the entries that should exist in `dir`, from the first source directory that exists.
+/// With `merge`, all sources are combined, and the earlier source wins a conflict.
+///
+/// Fails if a source is not a `salt://` URL, or if no source exists.
 fn items(host: &Host, args: &Args, dir: &Path) -> Result<Items, FunctionError> {
     let sources = args.texts("source")?;
     let mut items = None;
@@ -185,6 +208,11 @@ fn items(host: &Host, args: &Args, dir: &Path) -> Result<Items, FunctionError> {
     })
 }
 
+/// Adds the `entries` of one source directory to `items`, as paths below `dir`. `source` returns
+/// the URL of a file from its relative path.
+///
+/// Entries are skipped if `maxdepth`, `include_pat` or `exclude_pat` rules them out, or if they
+/// conflict with an earlier item.
 fn add(
     items: &mut Items,
     args: &Args,
@@ -201,14 +229,17 @@ fn add(
 
     for entry in entries {
         let path = dir.join(&entry.path);
-        let is_chosen = entry.path.matches('/').count() <= depth_max
+        let is_selected = entry.path.matches('/').count() <= depth_max
             && (args.filled("include_pat").is_none() || included.matches(&entry.path)?)
             && !excluded.matches(&entry.path)?;
-        let is_taken = path
+
+        // An entry conflicts if an earlier item is a file or link above it, or is at or below its
+        // path.
+        let conflicts = path
             .ancestors()
-            .any(|above| items.get(above).is_some_and(|item| *item != Item::Directory))
+            .any(|ancestor| items.get(ancestor).is_some_and(|item| *item != Item::Directory))
             || items.range(path.clone()..).next().is_some_and(|(next, _)| next.starts_with(&path));
-        if !is_chosen || is_taken {
+        if !is_selected || conflicts {
             continue;
         }
 
@@ -225,25 +256,28 @@ fn add(
     Ok(())
 }
 
-/// The paths within `dir` that belong to the `file` states that this state requires.
+/// Returns the paths inside `dir` that belong to the `file` states which this state requires.
+/// `clean` must not remove them.
+///
+/// Fails if the source or the directory of such a state cannot be listed.
 pub(super) fn required(
     host: &Host,
     args: &Args,
     dir: &Path,
 ) -> Result<Vec<PathBuf>, FunctionError> {
-    let mut kept = Vec::new();
+    let mut paths = Vec::new();
     let states = args.plumbing("__required__").and_then(Value::as_array).into_iter().flatten();
     for state in states.filter_map(Value::as_object) {
         let state = Args::bind(ANYTHING, &[], state)?;
         let path = absolute(host, &state, "name").ok().map(PathBuf::from);
         let Some(path) = path.filter(|path| path.starts_with(dir)) else { continue };
         if state.get("fun").is_some_and(|function| function == "recurse") {
-            kept.extend(items(host, &state, &path)?.into_keys());
+            paths.extend(items(host, &state, &path)?.into_keys());
         } else {
-            kept.extend(host.walk(&path, usize::MAX)?.into_iter().map(|(path, _)| path));
+            paths.extend(host.walk(&path, usize::MAX)?.into_iter().map(|(path, _)| path));
         }
-        kept.push(path);
+        paths.push(path);
     }
 
-    Ok(kept)
+    Ok(paths)
 }

@@ -1,4 +1,5 @@
-//! `file.replace`: Python's `re.sub` over a whole file.
+//! The `file.replace` state, which applies a substitution to a whole file, as Python's `re.sub`
+//! does.
 
 use super::text::Backup;
 use super::{TextFile, absolute, text};
@@ -7,6 +8,10 @@ use crate::{Args, ArgumentError, Found, Host, Looked};
 
 const UNCHANGED: &str = "No changes needed to be made";
 
+/// Checks the `file.replace` state by computing the file's new text.
+///
+/// If the pattern does not match, `append_if_not_found` or `prepend_if_not_found` adds a line,
+/// unless the file already has that line.
 pub(super) fn look(host: &Host, args: &Args) -> Looked {
     let name = absolute(host, args, "name")?;
     let pattern = regex(args, &args.required_text("pattern")?)?;
@@ -49,7 +54,9 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
     file.with_backup(Backup::Linked)?.wanted(new, UNCHANGED, "Changes were made")
 }
 
-/// `pattern` with the argument `flags`.
+/// Compiles `pattern` with the flags in the `flags` argument. The default is multi-line mode.
+///
+/// Fails if the pattern or a flag is invalid.
 pub(super) fn regex(args: &Args, pattern: &str) -> Result<Regex, ArgumentError> {
     args.get("flags").map_or_else(
         || Regex::multiline(pattern),

@@ -1,4 +1,4 @@
-//! `file.symlink`. A link that changes its target is never missing in between.
+//! The `file.symlink` state. A link's target is changed atomically, so the link is never missing.
 
 use super::{Ownership, absolute, ensure_parent, ownership, paths};
 use crate::{Args, Found, FunctionError, Host, Looked, StateResult};
@@ -6,12 +6,16 @@ use serde_json::json;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
+/// Checks the `file.symlink` state, which makes `name` a symlink to `target` with the desired
+/// owner.
 pub(super) fn look(host: &Host, args: &Args) -> Looked {
     let name = absolute(host, args, "name")?;
     let target = args.required_text("target")?;
 
-    let found = host.symlink_metadata(&name)?;
-    let link = found.as_ref().filter(|found| found.is_symlink());
+    let metadata = host.symlink_metadata(&name)?;
+    let link = metadata.as_ref().filter(|metadata| metadata.is_symlink());
+
+    // Determine the owner: from the arguments, the existing link, or the minion's own user.
     let mut owner = Ownership::read(args)?.with_mode(ownership::mode(args, "mode")?);
     if args.flag("inherit_user_and_group", false)?
         && let Some(link) = link
@@ -21,30 +25,39 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
     }
 
     let owner = owner.completed(host);
-    let is_right = host
+
+    // If the link already has the right target, only its owner can need a change.
+    let has_right_target = host
         .link(&name)
-        .is_some_and(|has| paths::normalized(&has) == paths::normalized(target.as_ref()));
-    if let Some(link) = link.filter(|_| is_right) {
-        let shown =
+        .is_some_and(|current| paths::normalized(&current) == paths::normalized(target.as_ref()));
+    if has_right_target && let Some(link) = link {
+        let owner_label =
             [&owner.user, &owner.group].map(|name| name.as_deref().unwrap_or_default()).join(":");
         if owner.changes(host, link).is_empty() {
-            return Found::as_wanted(format!("Symlink {name} is present and owned by {shown}"));
+            return Found::as_wanted(format!(
+                "Symlink {name} is present and owned by {owner_label}"
+            ));
         }
 
-        let changes = json!({"ownership": shown});
-        let foretold = StateResult::new(
-            format!("The ownership of symlink {name} would be changed to {shown}"),
+        let changes = json!({"ownership": owner_label});
+        let predicted = StateResult::new(
+            format!("The ownership of symlink {name} would be changed to {owner_label}"),
             changes.clone(),
         );
-        return Found::differs(foretold, move |host| {
+        return Found::differs(predicted, move |host| {
             host.set_permissions(name.as_ref(), owner.permissions(host)?)?;
-            Ok(StateResult::new(format!("Set ownership of symlink {name} to {shown}"), changes))
+            Ok(StateResult::new(
+                format!("Set ownership of symlink {name} to {owner_label}"),
+                changes,
+            ))
         });
     }
 
-    let is_dir = found.as_ref().is_some_and(|found| found.is_dir());
+    // Anything else at the path must be moved to `backupname`. A file may instead be overwritten
+    // with `force` or `atomic`.
+    let is_dir = metadata.as_ref().is_some_and(|metadata| metadata.is_dir());
     let mut backup = None;
-    if found.is_some() && link.is_none() {
+    if metadata.is_some() && link.is_none() {
         backup = paths::backup_place(host, args, &name)?;
         if backup.is_none()
             && (is_dir || !(args.flag("force", false)? || args.flag("atomic", false)?))
@@ -57,7 +70,8 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
         }
     }
 
-    let foretold = match link {
+    // Create the link, or change its target.
+    let predicted = match link {
         Some(_) => StateResult::new(
             format!("Link {name} target is set to be changed to {target}"),
             json!({"change": name}),
@@ -69,7 +83,7 @@ pub(super) fn look(host: &Host, args: &Args) -> Looked {
     };
 
     let args = args.clone();
-    Found::differs(foretold, move |host| {
+    Found::differs(predicted, move |host| {
         let path = Path::new(&name);
         let permissions = owner.permissions(host)?;
         match backup {

@@ -1,4 +1,5 @@
-//! A text file that is edited: read as a whole, changed by a pure function, replaced in one step.
+//! Editing of text files. A file is read completely, a pure function computes the new text, and the
+//! file is then replaced atomically.
 
 use super::{Ownership, diff, ensure_parent, paths};
 use crate::host::{Permissions, cannot};
@@ -12,32 +13,42 @@ use std::fs::Metadata;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-/// A file with a zero among this many first bytes is binary, as in Salt.
+/// The number of bytes at the start of a file that are searched for a zero byte. A file that has
+/// one there is treated as binary, as in Salt.
 const SNIFFED_BYTES: usize = 512;
 
-/// A file as it was read, in the encoding that the arguments name.
+/// A text file that has been read for editing.
 pub(crate) struct TextFile {
+    /// The content, decoded as the `encoding` argument specifies. Empty if the file does not exist.
     pub(crate) text: String,
+    /// The path of the file, which may be a symlink.
     name: String,
+    /// The arguments of the state or function that edits the file.
     args: Args,
-    /// `None` if there is no such file yet.
+    /// The raw content, or `None` if the file does not exist yet.
     bytes: Option<Vec<u8>>,
-    /// The ending for the name of a copy of the old content, and where it goes.
+    /// The suffix and the placement of the backup to make before writing. `None` means no backup.
     backup: Option<(String, Backup)>,
 }
 
-/// Where the copy of the old content goes if the file is named by a link. Salt's states differ in
-/// this.
+/// The placement and ownership of a file's backup. The placements differ only if the file is named
+/// through a symlink. Salt's states are not consistent in this, and each variant mirrors some of
+/// them.
 pub(super) enum Backup {
-    /// Salt moves this copy through the directory for temporary files. If that is on another file
-    /// system, the copy loses its owner.
+    /// The backup goes next to the link's target. Salt moves this backup through the temporary
+    /// directory, so the backup loses its owner if that directory is on another file system.
     BesideFile,
+    /// The backup goes next to the path that the state names, and keeps the file's owner.
     BesideName,
-    /// Beside the file, with a link beside the name. This copy belongs to the minion's user.
+    /// The backup goes next to the link's target, and a link to it goes next to the original link.
+    /// The backup belongs to the minion's user.
     Linked,
 }
 
 impl TextFile {
+    /// Reads the text file `name`. Returns `None` if it does not exist.
+    ///
+    /// Fails if the file cannot be read, is binary, or is not in the expected encoding.
     pub(crate) fn read(
         host: &Host,
         args: &Args,
@@ -46,6 +57,9 @@ impl TextFile {
         Ok(Some(Self::read_or_empty(host, args, name)?).filter(|file| file.bytes.is_some()))
     }
 
+    /// Reads the text file `name`, treating a missing file as empty.
+    ///
+    /// Fails if the file cannot be read, is binary, or is not in the expected encoding.
     pub(crate) fn read_or_empty(
         host: &Host,
         args: &Args,
@@ -60,18 +74,23 @@ impl TextFile {
         Ok(Self { text, name: name.into(), args: args.clone(), bytes, backup: None })
     }
 
-    /// Lets an edit leave the copy that `backup` asks for.
+    /// Enables a backup for the next write. The `backup` argument is the suffix, `.bak` by default.
+    /// A false or empty value disables the backup.
+    ///
+    /// Fails if the argument is not text.
     pub(super) fn with_backup(self, backup: Backup) -> Result<Self, FunctionError> {
-        let ending = if self.args.is_named("backup") {
+        let suffix = if self.args.is_named("backup") {
             self.args.filled_text("backup")?
         } else {
             Some(".bak".into())
         };
-        Ok(Self { backup: ending.map(|ending| (ending, backup)), ..self })
+        Ok(Self { backup: suffix.map(|suffix| (suffix, backup)), ..self })
     }
 
-    /// What a state finds that wants the file to hold `new`, with its comments for no change and
-    /// for a change.
+    /// Returns the check outcome for a state that wants the file to contain `new`.
+    ///
+    /// `unchanged` is the state's comment if the file already has that text, and `changed` is the
+    /// comment after it is written.
     pub(super) fn wanted(self, new: String, unchanged: &str, changed: &str) -> Looked {
         let changes = match &self.bytes {
             Some(_) if new == self.text => return Found::as_wanted(unchanged),
@@ -85,29 +104,44 @@ impl TextFile {
         )
     }
 
-    /// What a state finds that cannot get the text to add. Salt has made a missing file by then,
-    /// and later states may count on it; but what the tree lacks never becomes an empty file.
+    /// Returns the check outcome for a state that could not get the text to add, because of
+    /// `failure`.
+    ///
+    /// Salt has already created a missing file at that point, and later states may depend on it. So
+    /// a missing file is created empty here too, and the state then fails.
+    ///
+    /// Fails immediately instead if the file exists, an argument is invalid, or a source is in the
+    /// state tree. A file that is missing from the tree must never result in an empty file.
     pub(super) fn without_source(self, failure: FunctionError) -> Looked {
         let sources = [self.args.texts("source")?, self.args.texts("sources")?].concat();
-        let is_of_tree = sources.iter().any(|url| url.starts_with("salt://"));
-        if self.bytes.is_some() || is_of_tree || matches!(failure, FunctionError::Arguments(_)) {
+        let has_tree_source = sources.iter().any(|url| url.starts_with("salt://"));
+        if self.bytes.is_some() || has_tree_source || matches!(failure, FunctionError::Arguments(_))
+        {
             return Err(failure);
         }
 
         let changes = json!({"new": self.name});
-        let foretold = StateResult::new(
+        let predicted = StateResult::new(
             format!("File {} is set to be created. {failure}", self.name),
             changes.clone(),
         );
-        Found::differs(foretold, move |host| {
+        Found::differs(predicted, move |host| {
             self.write(host, "").map(|()| StateResult::new(failure.to_string(), changes).failed())
         })
     }
 
+    /// Replaces the file's content with `new`, keeping its owner and mode.
+    ///
+    /// Fails for the same reasons as [`Self::write_with`].
     pub(crate) fn write(&self, host: &HostMut, new: &str) -> Result<(), FunctionError> {
         self.write_with(host, new, Permissions::default())
     }
 
+    /// Makes the backup if one is enabled, then atomically replaces the file with the text `new`
+    /// and the given permissions.
+    ///
+    /// Fails if the text cannot be encoded, the parent directory is missing without `makedirs`, or
+    /// the file cannot be written.
     pub(super) fn write_with(
         &self,
         host: &HostMut,
@@ -121,71 +155,80 @@ impl TextFile {
         host.replace(&path, &mut new.as_slice(), permissions)
     }
 
+    /// Writes the old content to the backup file, if a backup is enabled and the file exists.
+    /// `path` is the file's path after following symlinks.
     fn back_up(&self, host: &HostMut, path: &Path) -> Result<(), FunctionError> {
-        let (Some((ending, backup)), Some(old), Some(found)) =
+        let (Some((suffix, backup)), Some(old), Some(metadata)) =
             (&self.backup, &self.bytes, host.metadata(path)?)
         else {
             return Ok(());
         };
 
-        let ended =
-            |path: &Path| PathBuf::from(OsString::from_iter([path.as_os_str(), ending.as_ref()]));
+        let with_suffix =
+            |path: &Path| PathBuf::from(OsString::from_iter([path.as_os_str(), suffix.as_ref()]));
 
         let name = Path::new(&self.name);
-        let kept = Permissions::of(&found);
-        let (beside, permissions, link) = match backup {
-            Backup::BesideFile if is_on_temporary_file_system(host, path) => (path, kept, None),
-            Backup::BesideFile => (path, Permissions::own().over(kept), None),
-            Backup::BesideName => (name, kept, None),
-            Backup::Linked => (path, Permissions::own().over(kept), host.link(name)),
+        let original = Permissions::of(&metadata);
+        let (base_path, permissions, link) = match backup {
+            Backup::BesideFile if is_on_temporary_file_system(host, path) => (path, original, None),
+            Backup::BesideFile => (path, Permissions::own().over(original), None),
+            Backup::BesideName => (name, original, None),
+            Backup::Linked => (path, Permissions::own().over(original), host.link(name)),
         };
 
-        host.replace(&ended(beside), &mut old.as_slice(), permissions)?;
-        link.map_or(Ok(()), |target| host.symlink(&ended(name), &ended(&target)))
+        host.replace(&with_suffix(base_path), &mut old.as_slice(), permissions)?;
+        link.map_or(Ok(()), |target| host.symlink(&with_suffix(name), &with_suffix(&target)))
     }
 }
 
+/// Returns whether the directory of `path` is on the same file system as the temporary directory.
 fn is_on_temporary_file_system(host: &Host, path: &Path) -> bool {
-    let device = |found: Option<Metadata>| found.map(|found| found.dev());
+    let device = |metadata: Option<Metadata>| metadata.map(|metadata| metadata.dev());
     device(host.metadata(path.with_file_name("")).ok().flatten())
         == device(std::env::temp_dir().metadata().ok())
 }
 
-/// What a state finds whose file is not there.
+/// Reports the missing file `name` as a prerequisite that an earlier state could still provide.
 pub(super) fn not_found(name: &str) -> Looked {
     Found::lacking(format!("{name}: file not found"))
 }
 
-/// `text`, and `more` from a line of its own on.
-pub(super) fn appended(text: &str, more: &str) -> String {
-    let is_open = !(text.is_empty() || more.is_empty() || text.ends_with('\n'));
-    [text, if is_open { "\n" } else { "" }, more].concat()
+/// Returns `text` followed by `addition`. A newline is inserted between them if the last line of
+/// `text` has none.
+pub(super) fn appended(text: &str, addition: &str) -> String {
+    let needs_newline = !(text.is_empty() || addition.is_empty() || text.ends_with('\n'));
+    [text, if needs_newline { "\n" } else { "" }, addition].concat()
 }
 
-/// The rendered texts of `source` or `sources`.
+/// Fetches and renders the files in the `source` or `sources` argument. Each file is verified
+/// against its entry in `source_hash` or `source_hashes`, if it has one.
+///
+/// Fails if both arguments are given, or if a file cannot be fetched or rendered.
 pub(crate) fn of_sources(host: &Host, args: &Args) -> Result<Vec<String>, FunctionError> {
     let Some(argument) = args.at_most_one(&["source", "sources"])? else { return Ok(Vec::new()) };
     let hashes = args.list(if argument == "source" { "source_hash" } else { "source_hashes" });
-    let render = |(at, url): (usize, String)| {
+    let render = |(index, url): (usize, String)| {
         let args = args
             .clone()
-            .with("source_hash", json!(hashes.get(at)))
-            .with("skip_verify", at >= hashes.len());
+            .with("source_hash", json!(hashes.get(index)))
+            .with("skip_verify", index >= hashes.len());
         Origin::new(url, args)?.render(host, Map::new())
     };
     args.texts(argument)?.into_iter().enumerate().map(render).collect()
 }
 
-/// The bytes of `text`, as `encoding` and `encoding_errors` say.
+/// Encodes `text` as the `encoding` and `encoding_errors` arguments specify.
+///
+/// Fails if either argument is invalid, or if a character cannot be encoded in strict mode.
 pub(super) fn encode(args: &Args, text: &str) -> Result<Vec<u8>, FunctionError> {
     let errors = args.choice(
         "encoding_errors",
         &["strict", "ignore", "replace", "xmlcharrefreplace", "backslashreplace"],
     )?;
     let encoded = encoding(args)?.encode(text, errors.unwrap_or("strict"));
-    encoded.map_err(|letter| {
+    encoded.map_err(|character| {
         FunctionError::Failed(format!(
-            "The encoding has no {letter:?}: choose another one, or set encoding_errors"
+            "The encoding has no {character:?}: choose another one, or set encoding_errors"
         ))
     })
 }

@@ -1,5 +1,5 @@
-//! `git.config_set` and `git.config_unset`: the configuration of one repository, or with `global`
-//! that of a user.
+//! The `git.config_set` and `git.config_unset` states. They edit the configuration of one
+//! repository, or that of a user if `global` is set.
 
 use super::program::{Git, word};
 use crate::file::absolute;
@@ -7,7 +7,11 @@ use crate::{Args, ArgumentError, Found, FunctionError, Host, Looked, StateResult
 use saltern_wire::Map;
 use serde_json::json;
 
-/// `git` for the repository that `argument` names, and the option that chooses the file.
+/// Returns a git runner and the option that selects the configuration file. That is `--global` if
+/// the `global` argument is set, and otherwise `--local` for the repository in the argument called
+/// `argument`.
+///
+/// Fails if an argument is missing or malformed.
 pub(super) fn scope(
     host: &Host,
     args: &Args,
@@ -19,22 +23,36 @@ pub(super) fn scope(
     Ok((Git::new(host, args, &absolute(host, args, argument)?, "")?, "--local"))
 }
 
-/// The items that a question to `git config` gives.
-pub(super) fn items(host: &Host, git: &Git, words: &[&str]) -> Result<Vec<String>, FunctionError> {
-    let output = git.ask(host, &[&["config", "--null"], words].concat())?.unwrap_or_default();
+/// Runs `git config --null` with `arguments` and returns the entries that it prints. Returns an
+/// empty list if no key matches.
+///
+/// Fails if git reports any other error.
+pub(super) fn items(
+    host: &Host,
+    git: &Git,
+    arguments: &[&str],
+) -> Result<Vec<String>, FunctionError> {
+    let output = git.ask(host, &[&["config", "--null"], arguments].concat())?.unwrap_or_default();
     Ok(output.split_terminator('\0').map(str::to_owned).collect())
 }
 
+/// Returns an error message if git, the user or the directory in the `repo` argument does not exist
+/// yet.
 fn lacking(host: &Host, args: &Args) -> Result<Option<String>, FunctionError> {
     let dir = args.filled("repo").map(|_| absolute(host, args, "repo")).transpose()?;
-    dir.as_ref().map(|dir| host.check_parents(dir)).transpose()?;
-    Ok(super::lacking(host, args)?
-        .or(dir.filter(|it| !host.is_dir(it)).map(|it| format!("There is no repository at {it}"))))
+    if let Some(dir) = &dir {
+        host.check_parents(dir)?;
+    }
+    Ok(super::lacking(host, args)?.or(dir
+        .filter(|path| !host.is_dir(path))
+        .map(|path| format!("There is no repository at {path}"))))
 }
 
+/// Checks the `git.config_set` state, which gives the key `name` exactly the values in `value` or
+/// `multivar`.
 pub(super) fn set(host: &Host, args: &Args) -> Looked {
     let key = word(args, "name")?.unwrap_or_default();
-    let (git, file) = scope(host, args, "repo")?;
+    let (git, scope_option) = scope(host, args, "repo")?;
 
     let new: Vec<String> = match (args.get("value"), args.filled("multivar")) {
         (Some(value), None) => vec![python::text(value)],
@@ -45,27 +63,28 @@ pub(super) fn set(host: &Host, args: &Args) -> Looked {
         _ => return Err(ArgumentError("it needs either value or multivar".into()).into()),
     };
 
-    if let Some(complaint) = lacking(host, args)? {
-        return Found::lacking(complaint);
+    if let Some(problem) = lacking(host, args)? {
+        return Found::lacking(problem);
     }
 
-    let old = items(host, &git, &[file, "--get-all", &key])?;
-    let shown = new.join("', '");
+    let old = items(host, &git, &[scope_option, "--get-all", &key])?;
+    let values_label = new.join("', '");
     if old == new {
-        return Found::as_wanted(format!("'{key}' is already set to '{shown}'"));
+        return Found::as_wanted(format!("'{key}' is already set to '{values_label}'"));
     }
 
     let changes = json!({&key: {"old": (!old.is_empty()).then_some(old), "new": new}});
     Found::differs(
-        StateResult::new(format!("'{key}' would be set to '{shown}'"), changes.clone()),
+        StateResult::new(format!("'{key}' would be set to '{values_label}'"), changes.clone()),
         move |host| {
-            for (at, value) in new.iter().enumerate() {
+            // The first value replaces all old values, and the others are added to it.
+            for (index, value) in new.iter().enumerate() {
                 git.run(
                     host,
                     &[
                         "config",
-                        file,
-                        if at == 0 { "--replace-all" } else { "--add" },
+                        scope_option,
+                        if index == 0 { "--replace-all" } else { "--add" },
                         "--",
                         &key,
                         value,
@@ -73,25 +92,33 @@ pub(super) fn set(host: &Host, args: &Args) -> Looked {
                 )?;
             }
 
-            Ok(StateResult::new(format!("'{key}' was set to '{shown}'"), changes))
+            Ok(StateResult::new(format!("'{key}' was set to '{values_label}'"), changes))
         },
     )
 }
 
+/// Checks the `git.config_unset` state. It removes the values that match `value_regex` from the
+/// keys that match the regular expression `name`.
+///
+/// Fails if a key has several matching values and `all` is not set.
 pub(super) fn unset(host: &Host, args: &Args) -> Looked {
     let name = args.required_text("name")?;
-    let (git, file) = scope(host, args, "repo")?;
-    let keys = format!("^{}$", name.trim_start_matches('^').trim_end_matches('$'));
-    let values = args.filled_text("value_regex")?.unwrap_or_else(|| ".*".into());
-    if let Some(complaint) = lacking(host, args)? {
-        return Found::lacking(complaint);
+    let (git, scope_option) = scope(host, args, "repo")?;
+    let key_regex = format!("^{}$", name.trim_start_matches('^').trim_end_matches('$'));
+    let value_regex = args.filled_text("value_regex")?.unwrap_or_else(|| ".*".into());
+    if let Some(problem) = lacking(host, args)? {
+        return Found::lacking(problem);
     }
 
-    let items = items(host, &git, &[file, "--get-regexp", "--", &keys, &values])?;
+    // Each entry is a key and a value, separated by a newline. Group the values by key.
+    let items = items(host, &git, &[scope_option, "--get-regexp", "--", &key_regex, &value_regex])?;
     let pairs = || items.iter().map(|item| item.split_once('\n').unwrap_or((item, "")));
     let changes: Map = pairs()
-        .map(|(key, _)| (key.into(), pairs().filter(|it| it.0 == key).map(|it| it.1).collect()))
+        .map(|(key, _)| {
+            (key.into(), pairs().filter(|pair| pair.0 == key).map(|pair| pair.1).collect())
+        })
         .collect();
+
     if changes.is_empty() {
         return Found::as_wanted("No matching keys are set");
     }
@@ -108,7 +135,7 @@ pub(super) fn unset(host: &Host, args: &Args) -> Looked {
         ),
         move |host| {
             changes.keys().try_for_each(|key| {
-                git.run(host, &["config", file, "--unset-all", "--", key, &values])
+                git.run(host, &["config", scope_option, "--unset-all", "--", key, &value_regex])
             })?;
             Ok(StateResult::new(format!("{} key(s) had value(s) unset", changes.len()), changes))
         },

@@ -1,8 +1,8 @@
-//! The commands of git that people run by hand.
+//! The `git.*` execution functions.
 //!
-//! **It refuses** Salt's `git_opts`, and in `opts` all but a list for each command: `-c`,
-//! `--upload-pack`, `--template` and `--output` would turn the right to one function into the right
-//! to everything.
+//! Salt's `git_opts` is not supported, and `opts` accepts only a fixed list of options for each
+//! command. Options such as `-c`, `--upload-pack`, `--template` and `--output` would let a caller
+//! with permission for one function do anything on the host.
 
 use super::config;
 use super::program::{Git, refs, word};
@@ -119,28 +119,37 @@ pub(crate) const FUNCTIONS: &[Function] = &[
     }),
 ];
 
+/// Wraps a command's output as the function's return.
 fn text(output: String) -> crate::Returned {
     json!(output).into()
 }
 
+/// Discards a result and returns `true`, for functions that only report success.
 fn done<T>(_: T) -> crate::Returned {
     json!(true).into()
 }
 
+/// Returns the `rev` argument, which defaults to `HEAD`.
 fn rev(args: &Args) -> Result<String, FunctionError> {
     Ok(word(args, "rev")?.unwrap_or_else(|| "HEAD".into()))
 }
 
+/// Maps the arguments `key` and `cwd` of a `git.config_*` function to `name` and `repo`, which the
+/// equivalent state expects.
 fn as_state(args: &Args) -> Args {
     args.clone().with("name", json!(args.get("key"))).with("repo", json!(args.get("cwd")))
 }
 
+/// Returns a git runner for the repository in the `cwd` argument.
 fn open(host: &Host, args: &Args) -> Result<Git, FunctionError> {
     Git::new(host, args, &absolute(host, args, "cwd")?, &args.text("url")?.unwrap_or_default())
 }
 
-/// The words of `opts`. `allowed` has the letters of short options as its first word, and then the
-/// names of long ones.
+/// Splits the `opts` argument into command-line arguments, and fails if it has an option that is
+/// not allowed.
+///
+/// `allowed` is a list separated by spaces. Its first item holds the letters of the allowed short
+/// options. The other items are the names of the allowed long options.
 fn options(args: &Args, allowed: &str) -> Result<Vec<String>, FunctionError> {
     let words = args.words("opts")?;
     let allowed = Vec::from_iter(allowed.split(' '));
@@ -149,11 +158,17 @@ fn options(args: &Args, allowed: &str) -> Result<Vec<String>, FunctionError> {
     Ok(words)
 }
 
+/// Runs a read-only git command in the repository in the `cwd` argument, and returns its output.
 fn read(host: &Host, args: &Args, words: &[&str]) -> Result<String, FunctionError> {
     open(host, args)?.read(host, words)
 }
 
-/// Runs `command` with `force`, `opts` and the values of `arguments`, and returns all that it said.
+/// Runs the git subcommand `command` in the repository in the `cwd` argument, and returns its
+/// combined stdout and stderr.
+///
+/// The command line continues with `--force` if `force` is set, then `opts`, then the values of the
+/// function arguments named in `arguments`. `allowed` lists the options that `opts` may have, in
+/// the format of [`allowed_options`].
 fn run(
     host: &HostMut,
     args: &Args,
@@ -179,6 +194,7 @@ fn run(
     .map(text)
 }
 
+/// Implements `git.clone`, which clones `url` into `cwd`, or into its subdirectory `name`.
 fn clone(host: &HostMut, args: &Args) -> Outcomes {
     let git = open(host, args)?;
     let dir = args
@@ -198,10 +214,12 @@ fn clone(host: &HostMut, args: &Args) -> Outcomes {
     .map(done)
 }
 
+/// Implements `git.config_get`. Returns the last value of `key`, all its values with `all`, or
+/// `null` if it is not set.
 fn config_get(host: &Host, args: &Args) -> Outcomes {
-    let (git, file) = config::scope(host, args, "cwd")?;
+    let (git, scope_option) = config::scope(host, args, "cwd")?;
     let values =
-        config::items(host, &git, &[file, "--get-all", "--", &args.required_text("key")?])?;
+        config::items(host, &git, &[scope_option, "--get-all", "--", &args.required_text("key")?])?;
     Ok(if args.flag("all", false)? && !values.is_empty() {
         json!(values)
     } else {
@@ -210,6 +228,7 @@ fn config_get(host: &Host, args: &Args) -> Outcomes {
     .into())
 }
 
+/// Returns the short names of the refs whose full names begin with `prefix`.
 fn list(host: &Host, args: &Args, prefix: &str) -> Outcomes {
     Ok(Value::from_iter(
         read(host, args, &["for-each-ref", "--format=%(refname:short)", prefix])?.lines(),
@@ -217,6 +236,7 @@ fn list(host: &Host, args: &Args, prefix: &str) -> Outcomes {
     .into())
 }
 
+/// Implements `git.ls_remote`, which returns the object ids of a remote's refs by name.
 fn ls_remote(host: &Host, args: &Args) -> Outcomes {
     let remote = word(args, "remote")?.unwrap_or_else(|| "origin".into());
     let git = open(host, &args.clone().or("cwd", "/").with("url", remote.as_str()))?;
@@ -228,6 +248,8 @@ fn ls_remote(host: &Host, args: &Args) -> Outcomes {
     Ok(json!(refs(&host.query(&program)?.checked()?)).into())
 }
 
+/// Implements `git.remotes`, which returns the fetch and push URLs of each remote, without
+/// passwords.
 fn remotes(host: &Host, args: &Args) -> Outcomes {
     let mut remotes = json!({});
     for (name, rest) in
@@ -240,6 +262,7 @@ fn remotes(host: &Host, args: &Args) -> Outcomes {
     Ok(remotes.into())
 }
 
+/// Implements `git.status`, which returns the changed paths grouped by their status.
 fn status(host: &Host, args: &Args) -> Outcomes {
     let output = read(host, args, &["status", "--porcelain", "-z", "--no-renames"])?;
     let mut files = BTreeMap::<_, Vec<_>>::new();

@@ -1,7 +1,8 @@
-//! `git.latest` and `git.cloned`. A look asks the remote for its refs and fetches nothing.
+//! The `git.latest` and `git.cloned` states. A check only lists the remote's refs, and fetches
+//! nothing.
 //!
-//! **Invariant.** Local commits and uncommitted changes are lost only where `force_reset` or
-//! `force_checkout` says so.
+//! Local commits and uncommitted changes are discarded only if `force_reset` or `force_checkout`
+//! allows it.
 
 use super::program::{Git, Refs, refs, word};
 use crate::file::absolute;
@@ -11,40 +12,54 @@ use saltern_wire::target::Glob;
 use saltern_wire::{Map, Value};
 use serde_json::json;
 
-/// Parameters that old trees have, and what to do about them. As in Salt, they fail their state and
-/// not the whole run.
+/// The parameters that Salt has removed but old state trees still use, each with advice for the
+/// error message. As in Salt, using one fails only that state, not the whole run.
 const DROPPED: [(&str, &str); 2] = [
     ("force", "choose among force_clone, force_checkout, force_fetch and force_reset"),
     ("always_fetch", "leave it out, since each run asks the remote"),
 ];
 
-/// A repository as a state declares it.
+/// A git repository as a `git.latest` or `git.cloned` state declares it.
 struct Repository {
     args: Args,
     git: Git,
+    /// The URL of the remote repository.
     url: String,
+    /// The directory of the local repository.
     target: String,
+    /// The local name of the remote, `origin` by default.
     remote: String,
+    /// The branch, tag or commit of the remote to check out.
     rev: String,
+    /// The local branch to check out, if the state names one.
     branch: Option<String>,
     is_bare: bool,
-    /// What the remote has.
+    /// The refs of the remote. Empty until `load_remote_refs` has run.
     refs: Refs,
 }
 
-/// What a repository is like, as far as a state cares.
+/// The actual or desired condition of a local repository, limited to what the states manage.
 #[derive(Clone)]
 struct Snapshot {
+    /// The URL that is configured for the remote.
     url: Option<String>,
+    /// The commit at `HEAD`, or `None` if there is no commit yet.
     commit: Option<String>,
+    /// The current branch, or `None` if `HEAD` is detached.
     branch: Option<String>,
+    /// The upstream of the current branch, as `remote/branch`.
     upstream: Option<String>,
-    /// The refs that follow the remote's: tags, and in a bare repository branches too.
+    /// The local refs that mirror those of the remote: tags, and in a bare repository also
+    /// branches.
     refs: Refs,
+    /// Whether tracked files have uncommitted changes.
     is_dirty: bool,
+    /// Whether the state manages submodules and one of them is not at its recorded commit.
     has_stale_submodules: bool,
 }
 
+/// Checks the `git.latest` state. The change clones the repository if it is missing, and otherwise
+/// fetches and checks out `rev`.
 pub(super) fn latest(host: &Host, args: &Args) -> Looked {
     if let Some((name, remedy)) = DROPPED.iter().find(|(name, _)| args.is_named(name)) {
         return Err(
@@ -52,9 +67,10 @@ pub(super) fn latest(host: &Host, args: &Args) -> Looked {
         );
     }
 
+    // Handle a repository that is missing or only partly cloned.
     let mut repository = Repository::read(host, args)?;
-    if let Some(complaint) = super::lacking(host, args)? {
-        return Found::lacking(complaint);
+    if let Some(problem) = super::lacking(host, args)? {
+        return Found::lacking(problem);
     }
     if !repository.exists(host)? {
         return repository.clone_it(host);
@@ -63,11 +79,12 @@ pub(super) fn latest(host: &Host, args: &Args) -> Looked {
         return repository.finish_clone(latest);
     }
 
+    // Compare the local repository with what the remote's refs require.
     repository.ask_remote(host)?;
     let old = repository.snapshot(host)?;
 
-    let wanted = repository.wanted(&old)?;
-    let changes = old.changes(&wanted);
+    let desired = repository.wanted(&old)?;
+    let changes = old.changes(&desired);
     let target = repository.target.clone();
     if changes.is_empty() {
         let note = if old.is_dirty {
@@ -82,10 +99,14 @@ pub(super) fn latest(host: &Host, args: &Args) -> Looked {
         StateResult::new(format!("Repository {target} would be updated"), changes),
         move |host| {
             let updated = repository
-                .fetch(host, &old, &wanted)
-                .and_then(|()| repository.check_out(host, &old, &wanted));
+                .fetch(host, &old, &desired)
+                .and_then(|()| repository.check_out(host, &old, &desired));
+
+            // Report what really changed, even if the update failed part of the way.
             let mut changes = old.changes(&repository.snapshot(host)?);
-            changes.extend((updated == Ok(true)).then(|| ("forced update".into(), true.into())));
+            if updated == Ok(true) {
+                changes.insert("forced update".into(), true.into());
+            }
             Ok(match updated {
                 Ok(_) => StateResult::new(format!("Repository {target} was updated"), changes),
                 Err(failure) => StateResult::new(failure.to_string(), changes).failed(),
@@ -94,14 +115,18 @@ pub(super) fn latest(host: &Host, args: &Args) -> Looked {
     )
 }
 
+/// Checks the `git.cloned` state. The change clones the repository if it is missing, and otherwise
+/// only switches to `branch`, without fetching.
 pub(super) fn cloned(host: &Host, args: &Args) -> Looked {
     let repository = Repository::read(host, &args.clone().with("rev", json!(args.get("branch"))))?;
-    if let Some(complaint) = super::lacking(host, args)? {
-        return Found::lacking(complaint);
+    if let Some(problem) = super::lacking(host, args)? {
+        return Found::lacking(problem);
     }
     if !repository.exists(host)? {
         return repository.clone_it(host);
     }
+
+    // A repository without a commit still needs its first fetch, which `git.latest` does.
     if repository.git.commit(host, "HEAD")?.is_none() {
         return latest(host, &repository.args);
     }
@@ -126,13 +151,16 @@ pub(super) fn cloned(host: &Host, args: &Args) -> Looked {
 }
 
 impl Snapshot {
+    /// Returns the differences between this snapshot and `new`, under the keys that Salt reports.
     fn changes(&self, new: &Self) -> Map {
-        let shown = |it: &Self| {
+        // Report the old and new value of each single field. URLs are compared with their
+        // passwords, but reported without them.
+        let reported_values = |snapshot: &Self| {
             [
-                it.url.as_deref().map(without_password),
-                it.commit.clone(),
-                it.branch.clone(),
-                it.upstream.clone(),
+                snapshot.url.as_deref().map(without_password),
+                snapshot.commit.clone(),
+                snapshot.branch.clone(),
+                snapshot.upstream.clone(),
             ]
         };
 
@@ -143,9 +171,9 @@ impl Snapshot {
             self.upstream != new.upstream,
         ];
 
-        let pairs = shown(self)
+        let pairs = reported_values(self)
             .into_iter()
-            .zip(shown(new))
+            .zip(reported_values(new))
             .map(|(old, new)| json!({"old": old, "new": new}));
         let named = ["remote", "revision", "local branch", "upstream"]
             .map(String::from)
@@ -154,18 +182,25 @@ impl Snapshot {
         let mut changes: Map =
             named.zip(differs).filter_map(|(change, differs)| differs.then_some(change)).collect();
 
-        let moved = || {
+        // Report the changed refs and the flags, leaving out empty lists and false values.
+        let new_or_moved = || {
             new.refs
                 .iter()
                 .filter(|(name, id)| self.refs.get(*name) != Some(id))
                 .map(|(name, _)| name)
         };
 
-        let gone = self.refs.keys().filter(|name| !new.refs.contains_key(*name));
+        let deleted = self.refs.keys().filter(|name| !new.refs.contains_key(*name));
         let others: [(&str, Value); 5] = [
-            ("new_tags", moved().filter_map(|name| name.strip_prefix("refs/tags/")).collect()),
-            ("deleted_tags", gone.filter_map(|name| name.strip_prefix("refs/tags/")).collect()),
-            ("branches", moved().filter_map(|name| name.strip_prefix("refs/heads/")).collect()),
+            (
+                "new_tags",
+                new_or_moved().filter_map(|name| name.strip_prefix("refs/tags/")).collect(),
+            ),
+            ("deleted_tags", deleted.filter_map(|name| name.strip_prefix("refs/tags/")).collect()),
+            (
+                "branches",
+                new_or_moved().filter_map(|name| name.strip_prefix("refs/heads/")).collect(),
+            ),
             ("forced update", (self.is_dirty && !new.is_dirty).into()),
             ("submodules", (self.has_stale_submodules && !new.has_stale_submodules).into()),
         ];
@@ -182,6 +217,7 @@ impl Snapshot {
 }
 
 impl Repository {
+    /// Reads and validates the state's arguments. Does not contact the remote.
     fn read(host: &Host, args: &Args) -> Result<Self, FunctionError> {
         let url = word(args, "name")?.unwrap_or_default();
         let target = absolute(host, args, "target")?;
@@ -208,30 +244,35 @@ impl Repository {
         })
     }
 
+    /// Returns whether the target directory holds a repository. A clone that was killed at its very
+    /// start does not count.
     fn exists(&self, host: &Host) -> Result<bool, FunctionError> {
-        let found = host.metadata(format!(
+        let marker = host.metadata(format!(
             "{}/{}",
             self.target,
             if self.is_bare { "refs" } else { ".git" }
         ))?;
-        Ok(found.is_some() && !self.is_barely_begun(host)?)
+        Ok(marker.is_some() && !self.is_barely_begun(host)?)
     }
 
-    /// Whether a clone was killed before it had a place for objects, so that nothing in the target
-    /// can be lost.
+    /// Returns whether the target holds nothing but a `.git` directory without `objects`. A clone
+    /// that was killed at its very start leaves this, and it is safe to delete.
     fn is_barely_begun(&self, host: &Host) -> Result<bool, FunctionError> {
-        let own = format!("{}/.git", self.target);
+        let git_dir = format!("{}/.git", self.target);
         let lacks_objects =
-            host.is_dir(&own) && host.symlink_metadata(format!("{own}/objects"))?.is_none();
+            host.is_dir(&git_dir) && host.symlink_metadata(format!("{git_dir}/objects"))?.is_none();
         Ok(lacks_objects && host.children(&self.target)?.len() == 1)
     }
 
-    /// Whether a clone was killed between its last object and its first file. One that was killed
-    /// later is the operator's to judge.
+    /// Returns whether a clone was killed after downloading its objects but before checking out
+    /// files, so that the repository has a commit but no index.
+    ///
+    /// Fails if there are already files in the work tree and `force_reset` is not true. The
+    /// operator must then decide whether they may be overwritten.
     fn lacks_checkout(&self, host: &Host) -> Result<bool, FunctionError> {
-        let own = format!("{}/.git", self.target);
-        if !host.is_dir(&own)
-            || host.is_file(format!("{own}/index"))
+        let git_dir = format!("{}/.git", self.target);
+        if !host.is_dir(&git_dir)
+            || host.is_file(format!("{git_dir}/index"))
             || self.git.commit(host, "HEAD")?.is_none()
         {
             return Ok(false);
@@ -241,7 +282,7 @@ impl Repository {
             && self.args.flag("force_reset", false) != Ok(true)
         {
             return Err(FunctionError::Failed(format!(
-                "{own} has no index, as after a killed clone: run `git reset` there, \
+                "{git_dir} has no index, as after a killed clone: run `git reset` there, \
                  or remove the clone"
             )));
         }
@@ -249,7 +290,9 @@ impl Repository {
         Ok(true)
     }
 
-    fn finish_clone(self, look: Look) -> Looked {
+    /// Returns the change that checks out the files of an interrupted clone, and then runs the
+    /// state's `check` function again and applies its result.
+    fn finish_clone(self, check: Look) -> Looked {
         Found::differs(
             StateResult::new(
                 format!("The files of {} would be checked out", self.target),
@@ -257,19 +300,22 @@ impl Repository {
             ),
             move |host| {
                 self.git.run(host, &["reset", "--hard"])?;
-                let mut report = look(host, &self.args)?.act(host)?;
+                let mut report = check(host, &self.args)?.act(host)?;
                 report.changes["checkout"] = true.into();
                 Ok(report)
             },
         )
     }
 
+    /// Lists the remote's refs and stores them. Fails if the remote is unreachable or has no
+    /// revision that matches `rev`.
     fn ask_remote(&mut self, host: &Host) -> Result<(), FunctionError> {
         self.refs = refs(&host.query(&self.git.anywhere(&["ls-remote", &self.url]))?.checked()?);
         self.commit().map(drop)
     }
 
-    /// The ref of the remote that `rev` names.
+    /// Returns the full name of the remote ref that `rev` refers to. A branch takes precedence over
+    /// a tag.
     fn named_ref(&self) -> Option<String> {
         let rev = &self.rev;
         [format!("refs/heads/{rev}"), format!("refs/tags/{rev}"), rev.clone()]
@@ -277,9 +323,14 @@ impl Repository {
             .find(|name| self.refs.contains_key(name))
     }
 
-    /// The commit that `rev` names, perhaps abbreviated; none if the remote is empty.
+    /// Returns the id of the commit that `rev` refers to on the remote. If `rev` is not a ref but
+    /// consists of hex digits, it is returned as a possibly abbreviated id.
+    ///
+    /// Returns `None` if the remote has no `HEAD` and is empty, or the clone is bare. Fails for any
+    /// other unknown `rev`.
     fn commit(&self) -> Result<Option<String>, FunctionError> {
         match self.named_ref() {
+            // For an annotated tag, the entry `name^{}` has the commit that it points to.
             Some(name) => {
                 Ok(self.refs.get(&format!("{name}^{{}}")).or(self.refs.get(&name)).cloned())
             }
@@ -298,15 +349,19 @@ impl Repository {
         ))
     }
 
+    /// Returns the glob in the argument `refspec_branch` or `refspec_tag`, which defaults to `*`.
     fn pattern(&self, argument: &str) -> &str {
         self.args.get(argument).and_then(Value::as_str).unwrap_or("*")
     }
 
-    /// A shallow clone follows no tags: each would bring its history.
+    /// Returns whether tags are fetched. A shallow clone never fetches tags, because each tag would
+    /// bring its history with it.
     fn follows_tags(&self) -> Result<bool, ArgumentError> {
         Ok(self.args.flag("fetch_tags", true)? && self.args.get("depth").is_none())
     }
 
+    /// Filters `refs` down to those that the local repository mirrors: the matching tags if tags
+    /// are fetched, and the matching branches if the repository is bare.
     fn followed(&self, mut refs: Refs) -> Result<Refs, ArgumentError> {
         let tags = self
             .follows_tags()?
@@ -320,28 +375,31 @@ impl Repository {
         Ok(refs)
     }
 
+    /// Reads the current condition of the local repository by running git.
     fn snapshot(&self, host: &Host) -> Result<Snapshot, FunctionError> {
         let git = &self.git;
         let config = |key: String| git.ask(host, &["config", "--get", &key]);
+
         let branch = git.branch(host)?;
-        let tracked = |part| {
+        let branch_config = |part| {
             branch.as_ref().map_or(Ok(None), |branch| config(format!("branch.{branch}.{part}")))
         };
 
-        let upstream = tracked("remote")?.zip(tracked("merge")?);
+        let upstream = branch_config("remote")?.zip(branch_config("merge")?);
         let commit = git.commit(host, "HEAD")?;
-        let has_files = !self.is_bare && commit.is_some();
+        let has_work_tree = !self.is_bare && commit.is_some();
+
         Ok(Snapshot {
             url: config(format!("remote.{}.url", self.remote))?,
             upstream: upstream.map(|(remote, name)| {
                 format!("{remote}/{}", name.trim_start_matches("refs/heads/"))
             }),
             refs: self.followed(refs(&git.ask(host, &["show-ref"])?.unwrap_or_default()))?,
-            is_dirty: has_files
+            is_dirty: has_work_tree
                 && !git
                     .read(host, &["status", "--porcelain", "-uno", "--ignore-submodules"])?
                     .is_empty(),
-            has_stale_submodules: has_files
+            has_stale_submodules: has_work_tree
                 && self.args.flag("submodules", false)?
                 && git
                     .read(host, &["submodule", "status", "--recursive"])?
@@ -352,17 +410,24 @@ impl Repository {
         })
     }
 
+    /// Returns the condition that the repository should have after the update, given its current
+    /// condition `old` and the remote's refs.
     fn wanted(&self, old: &Snapshot) -> Result<Snapshot, FunctionError> {
         let mut new =
             Snapshot { url: Some(self.url.clone()), has_stale_submodules: false, ..old.clone() };
+
+        // With `sync_tags`, local tags that the remote does not have are deleted.
         if self.args.flag("sync_tags", true)? && !self.is_bare {
             new.refs.clear();
         }
 
         new.refs.extend(self.followed(self.refs.clone())?);
+
+        // A bare repository or an empty remote has nothing to check out.
         let Some(commit) = self.commit()?.filter(|_| !self.is_bare) else { return Ok(new) };
         new.branch = self.branch.clone().or(new.branch);
 
+        // With `update_head: False`, the current branch stays at its commit.
         if old.commit.is_some()
             && new.branch == old.branch
             && !self.args.flag("update_head", true)?
@@ -370,16 +435,22 @@ impl Repository {
             return Ok(new);
         }
 
-        new.commit = new.commit.filter(|has| has.starts_with(&commit)).or(Some(commit));
+        // Keep the current id if `commit` is an abbreviation of it.
+        new.commit = new.commit.filter(|current| current.starts_with(&commit)).or(Some(commit));
         if self.rev != "HEAD" && new.branch.is_some() {
             let is_branch = self.refs.contains_key(&format!("refs/heads/{}", self.rev));
             new.upstream = is_branch.then(|| format!("{}/{}", self.remote, self.rev));
         }
 
+        // Only `force_reset: True` discards uncommitted changes when nothing else differs.
         new.is_dirty &= self.args.flag("force_reset", false) != Ok(true);
         Ok(new)
     }
 
+    /// Returns the change that clones the repository and checks out `rev`.
+    ///
+    /// Fails if the target directory is not empty, unless `force_clone` allows emptying it. The
+    /// root directory is never emptied.
     fn clone_it(mut self, host: &Host) -> Looked {
         let url = without_password(&self.url);
         let target = self.target.clone();
@@ -395,6 +466,7 @@ impl Repository {
             changes["forced clone"] = true.into();
         }
 
+        // Build the clone command. A shallow clone must start from the right branch or tag.
         let mut clone = self.git.anywhere(&["clone", "--origin", &self.remote]);
         clone = clone
             .args(self.is_bare.then_some("--bare"))
@@ -411,11 +483,12 @@ impl Repository {
                 changes.clone(),
             ),
             move |host| {
+                // Verify the remote and `rev` before deleting anything in the target.
                 self.ask_remote(host)?;
                 contents.iter().try_for_each(|path| host.remove(path))?;
                 host.run(&clone.args([&self.url, &self.git.dir]))?.checked()?;
 
-                // A new clone has nothing to lose.
+                // A new clone has no local work to lose, so it may be reset to `rev`.
                 self.args = self.args.with("force_reset", true);
                 let fresh = Snapshot { commit: None, ..self.snapshot(host)? };
                 self.check_out(host, &fresh, &self.wanted(&fresh)?)?;
@@ -425,6 +498,10 @@ impl Repository {
         )
     }
 
+    /// Updates the remote's URL, fetches from it, and deletes the mirrored refs that are in the
+    /// snapshot `old` but not in `new`.
+    ///
+    /// Fails if the remote's history was rewritten, unless `force_fetch` or `mirror` is set.
     fn fetch(&self, host: &HostMut, old: &Snapshot, new: &Snapshot) -> Result<(), FunctionError> {
         let git = &self.git;
         let remote = &self.remote;
@@ -435,10 +512,12 @@ impl Repository {
             )?;
         }
 
+        // Fetch the matching branches and tags, and the ref that `rev` names. A shallow clone
+        // fetches only that ref.
         let branches = self.pattern("refspec_branch");
         let tags = self.pattern("refspec_tag");
 
-        let place =
+        let local_prefix =
             if self.is_bare { "refs/heads".into() } else { format!("refs/remotes/{remote}") };
         let is_forced = self.args.flag("force_fetch", false)? || self.args.flag("mirror", false)?;
         let fetch =
@@ -447,27 +526,32 @@ impl Repository {
             self.args
                 .get("depth")
                 .is_none()
-                .then(|| format!("refs/heads/{branches}:{place}/{branches}")),
+                .then(|| format!("refs/heads/{branches}:{local_prefix}/{branches}")),
         );
 
         let fetch =
             fetch.args(self.follows_tags()?.then(|| format!("+refs/tags/{tags}:refs/tags/{tags}")));
-        let ran = host.run(&fetch.args(self.named_ref()))?;
-        if ran.retcode != 0 && ran.stderr.contains("non-fast-forward") {
+        let output = host.run(&fetch.args(self.named_ref()))?;
+        if output.retcode != 0 && output.stderr.contains("non-fast-forward") {
             return Err(FunctionError::Failed(format!(
                 "The remote's history was rewritten: set force_fetch to follow it.\n{}",
-                ran.stderr
+                output.stderr
             )));
         }
 
-        ran.checked()?;
+        output.checked()?;
+
         old.refs
             .keys()
             .filter(|name| !new.refs.contains_key(*name))
             .try_for_each(|name| git.run(host, &["update-ref", "-d", name]))
     }
 
-    /// Brings branch and files to what is wanted, and says whether anything local was lost.
+    /// Moves the branch, work tree, upstream and submodules from the snapshot `old` to `new`. The
+    /// commit must already be fetched.
+    ///
+    /// Returns whether local commits or uncommitted changes were discarded. Fails if that would be
+    /// necessary and the state does not allow it.
     fn check_out(
         &self,
         host: &HostMut,
@@ -478,10 +562,12 @@ impl Repository {
         let Some(commit) = new.commit.as_ref().filter(|_| !self.is_bare) else { return Ok(false) };
 
         let commit = git.commit(host, commit)?.ok_or_else(|| self.no_revision())?;
-        let switch = new.branch.as_ref().filter(|_| new.branch != old.branch);
+        let switch_to = new.branch.as_ref().filter(|_| new.branch != old.branch);
         let mut is_forced = false;
-        if switch.is_some() || new.commit != old.commit || new.is_dirty != old.is_dirty {
-            let base = switch.map_or(Ok(old.commit.clone()), |branch| {
+        if switch_to.is_some() || new.commit != old.commit || new.is_dirty != old.is_dirty {
+            // Commits are lost if the branch to move is not an ancestor of the new commit, or if
+            // a detached HEAD has commits that no ref leads to.
+            let base = switch_to.map_or(Ok(old.commit.clone()), |branch| {
                 git.commit(host, &format!("refs/heads/{branch}"))
             })?;
             let is_ancestor =
@@ -490,12 +576,17 @@ impl Repository {
                 && !git
                     .read(host, &["rev-list", "-1", "HEAD", "--not", "--glob=refs/*", &commit])?
                     .is_empty();
-            let loses_commits = orphans_head || base.map(is_ancestor).transpose()? == Some(None);
-            self.check_losses(loses_commits, old.is_dirty, switch.is_some())?;
+            let is_fast_forward = match base {
+                Some(base) => is_ancestor(base)?.is_some(),
+                None => true,
+            };
+            let loses_commits = orphans_head || !is_fast_forward;
+            self.check_losses(loses_commits, old.is_dirty, switch_to.is_some())?;
             is_forced = loses_commits || old.is_dirty;
 
+            // Switch the branch, or move the current one.
             let is_hard = is_forced || old.commit.is_none() && self.may_reset();
-            match switch {
+            match switch_to {
                 Some(branch) => git.run(
                     host,
                     &["checkout", if is_hard { "-fB" } else { "-B" }, branch, &commit],
@@ -505,10 +596,10 @@ impl Repository {
             }
         }
 
-        if let Some(branch) = new
-            .branch
-            .as_ref()
-            .filter(|_| self.rev != "HEAD" && (switch.is_some() || new.upstream != old.upstream))
+        // Make the branch track `rev`, or track nothing if `rev` is not a branch of the remote.
+        if let Some(branch) = &new.branch
+            && self.rev != "HEAD"
+            && (switch_to.is_some() || new.upstream != old.upstream)
         {
             git.run(host, &["config", &format!("branch.{branch}.remote"), &self.remote])?;
             git.run(
@@ -527,11 +618,15 @@ impl Repository {
         Ok(is_forced)
     }
 
-    /// Whether `force_reset` is `True` or `remote-changes`.
+    /// Returns whether `force_reset` is `True` or `remote-changes`.
     fn may_reset(&self) -> bool {
         self.args.flag("force_reset", false) != Ok(false)
     }
 
+    /// Fails if the update would discard local work and the state does not allow that.
+    ///
+    /// Discarding commits needs `force_reset`. Discarding uncommitted changes needs
+    /// `force_checkout` if the update switches branches, and `force_reset` otherwise.
     fn check_losses(
         &self,
         loses_commits: bool,

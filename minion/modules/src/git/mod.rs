@@ -1,4 +1,4 @@
-//! `git.*`: repositories on the host, by the program `git`.
+//! The `git.*` functions and states, which manage repositories on the host with the `git` program.
 
 mod config;
 mod functions;
@@ -56,7 +56,8 @@ pub(super) const STATES: &[State] = &[
     },
 ];
 
-/// A complaint if the program or the user is not there, or not yet.
+/// Returns an error message if `git` is not installed or the user in the `user` argument does not
+/// exist. An earlier state could still provide either.
 fn lacking(host: &Host, args: &Args) -> Result<Option<String>, FunctionError> {
     let user = args.filled_text("user")?.filter(|user| host.uid(user).is_none());
     let program = host.which("git").is_none().then(|| "git is not installed".into());

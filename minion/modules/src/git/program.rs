@@ -1,7 +1,7 @@
-//! The program `git`, as one user and with one set of credentials.
+//! Runs the `git` program as a given user and with a given set of credentials.
 //!
-//! **Invariants.** It never asks for anything. A password stands in its environment only, is
-//! offered to the one server that it is meant for, and is not written into the repository.
+//! Git never prompts for input. An HTTPS password is passed only in the environment. It is offered
+//! only to the server that it is meant for, and is never written to the repository.
 
 use crate::file::absolute;
 use crate::host::{Permissions, cannot};
@@ -9,23 +9,31 @@ use crate::{Access, Args, ArgumentError, FunctionError, Host, HostMut, Program};
 use std::collections::BTreeMap;
 use tempfile::{NamedTempFile, TempPath};
 
+/// A git credential helper that takes the user name and password from the environment.
 const CREDENTIAL_HELPER: &str =
     r#"!f() { printf 'username=%s\npassword=%s\n' "$HTTPS_USER" "$HTTPS_PASS"; }; f"#;
 
-/// Object ids by the name of their ref.
+/// Git object ids by the full name of their ref.
 pub(super) type Refs = BTreeMap<String, String>;
 
-/// `git` for one repository, which need not exist yet.
+/// A runner of git commands for one repository, which need not exist yet.
 pub(super) struct Git {
+    /// The base command, with the user and the credentials but without a subcommand.
     program: Program,
-    /// Where the repository lies on this machine.
+    /// The repository's directory on this host.
     pub(super) dir: String,
-    /// Copies of the SSH keys that came from the state tree.
+    /// Temporary copies of the SSH keys that came from the state tree. They are deleted on drop.
     _keys: Vec<TempPath>,
 }
 
 impl Git {
-    /// Reads `user`, `identity`, and `https_user` and `https_pass` for the server of `url`.
+    /// Creates a runner for the repository in `dir`, whose remote is at `url` (empty if unknown).
+    ///
+    /// Git runs as the `user` argument. `identity` lists SSH keys. `https_user` and `https_pass`
+    /// are the credentials for the server of `url`.
+    ///
+    /// Fails if `https_user` is set and `url` is not an HTTPS URL, or if a key has a relative path
+    /// or cannot be fetched.
     pub(super) fn new(
         host: &Host,
         args: &Args,
@@ -40,6 +48,7 @@ impl Git {
             .env("GIT_OPTIONAL_LOCKS", "0")
             .env("GIT_EDITOR", "true");
 
+        // Replace all configured credential helpers with one that is limited to this server.
         if let Some(user) = args.filled_text("https_user")? {
             let server = url.strip_prefix("https://").and_then(|rest| rest.split('/').next());
             let server = server.ok_or_else(|| {
@@ -51,6 +60,7 @@ impl Git {
             program = program.env("HTTPS_PASS", args.text("https_pass")?.unwrap_or_default());
         }
 
+        // Pass each key's path in a variable, so that the SSH command needs no shell quoting.
         let mut keys = Vec::new();
         let mut ssh = String::from("ssh -o BatchMode=yes -o IdentitiesOnly=yes");
         for (number, identity) in args.texts("identity")?.into_iter().enumerate() {
@@ -68,8 +78,8 @@ impl Git {
                 .env("GIT_SSH_COMMAND", &ssh);
         }
 
-        // git turns its paths into absolute ones and opens them by name, so pinning them would not
-        // help.
+        // Check the paths for unsafe links, but do not pin them to file descriptors. Git makes its
+        // paths absolute and opens them by name, so pinning would not help.
         let dir = host.followed(dir.as_ref());
         let local_remote =
             Some(url.trim_start_matches("file://")).filter(|path| path.starts_with('/'));
@@ -78,49 +88,72 @@ impl Git {
         Ok(Self { program, dir: dir.display().to_string(), _keys: keys })
     }
 
-    /// The same, but it never takes a repository above its directory for its own.
+    /// Stops git from searching the parent directories for a repository, so that an enclosing
+    /// repository is never mistaken for this one.
     pub(super) fn confined(self) -> Self {
-        let above = self.dir.rsplit_once('/').unwrap_or_default().0;
-        Self { program: self.program.env("GIT_CEILING_DIRECTORIES", format!("{above}/")), ..self }
+        let parent = self.dir.rsplit_once('/').unwrap_or_default().0;
+        Self { program: self.program.env("GIT_CEILING_DIRECTORIES", format!("{parent}/")), ..self }
     }
 
-    /// A command that needs no repository.
-    pub(super) fn anywhere(&self, words: &[&str]) -> Program {
-        self.program.clone().args(words.iter().copied())
+    /// Builds a git command that does not run inside the repository, such as `clone`.
+    pub(super) fn anywhere(&self, arguments: &[&str]) -> Program {
+        self.program.clone().args(arguments.iter().copied())
     }
 
-    /// A command in the repository.
-    pub(super) fn command(&self, words: &[&str]) -> Program {
-        self.anywhere(&[&["-C", &self.dir], words].concat())
+    /// Builds a git command that runs in the repository.
+    pub(super) fn command(&self, arguments: &[&str]) -> Program {
+        self.anywhere(&[&["-C", &self.dir], arguments].concat())
     }
 
-    pub(super) fn read(&self, host: &Host, words: &[&str]) -> Result<String, FunctionError> {
-        host.query(&self.command(words))?.checked()
+    /// Runs a read-only git command in the repository and returns its output.
+    ///
+    /// Fails if git exits with an error.
+    pub(super) fn read(&self, host: &Host, arguments: &[&str]) -> Result<String, FunctionError> {
+        host.query(&self.command(arguments))?.checked()
     }
 
-    /// The answer to a question to which the exit code 1 means "no" or "none".
-    pub(super) fn ask(&self, host: &Host, words: &[&str]) -> Result<Option<String>, FunctionError> {
-        let ran = host.query(&self.command(words))?;
-        if ran.retcode == 1 && ran.stderr.is_empty() { Ok(None) } else { ran.checked().map(Some) }
+    /// Runs a read-only git command that uses exit code 1 to mean "no" or "not found". Returns
+    /// `None` in that case, and otherwise the output.
+    ///
+    /// Fails if git reports an error.
+    pub(super) fn ask(
+        &self,
+        host: &Host,
+        arguments: &[&str],
+    ) -> Result<Option<String>, FunctionError> {
+        let output = host.query(&self.command(arguments))?;
+        if output.retcode == 1 && output.stderr.is_empty() {
+            Ok(None)
+        } else {
+            output.checked().map(Some)
+        }
     }
 
-    pub(super) fn run(&self, host: &HostMut, words: &[&str]) -> Result<(), FunctionError> {
-        host.run(&self.command(words))?.checked().map(drop)
+    /// Runs a git command that modifies the repository.
+    ///
+    /// Fails if git exits with an error.
+    pub(super) fn run(&self, host: &HostMut, arguments: &[&str]) -> Result<(), FunctionError> {
+        host.run(&self.command(arguments))?.checked().map(drop)
     }
 
-    /// The commit that a name stands for, if the repository has it.
+    /// Returns the full id of the commit that `name` refers to, or `None` if the repository has no
+    /// such commit.
+    ///
+    /// Fails if git reports an error.
     pub(super) fn commit(&self, host: &Host, name: &str) -> Result<Option<String>, FunctionError> {
         self.ask(host, &["rev-parse", "--quiet", "--verify", &format!("{name}^{{commit}}")])
     }
 
-    /// The branch that is checked out; none if HEAD is detached.
+    /// Returns the branch that is checked out, or `None` if `HEAD` is detached.
+    ///
+    /// Fails if git reports an error.
     pub(super) fn branch(&self, host: &Host) -> Result<Option<String>, FunctionError> {
         Ok(Some(self.read(host, &["branch", "--show-current"])?)
             .filter(|branch| !branch.is_empty()))
     }
 }
 
-/// Reads the output of `ls-remote` or `show-ref`.
+/// Parses the output of `git ls-remote` or `git show-ref`.
 pub(super) fn refs(output: &str) -> Refs {
     output
         .lines()
@@ -129,16 +162,20 @@ pub(super) fn refs(output: &str) -> Refs {
         .collect()
 }
 
-/// An argument that git must not take for an option.
+/// Returns the value of the argument called `argument` for use on git's command line, or `None` if
+/// it is not set.
+///
+/// Fails if the value begins with a dash, because git would treat it as an option.
 pub(super) fn word(args: &Args, argument: &str) -> Result<Option<String>, ArgumentError> {
     match args.filled_text(argument)? {
-        Some(word) if word.starts_with('-') => Err(ArgumentError(format!(
-            "{argument} {word:?} would be an option of git: leave out the dash"
+        Some(value) if value.starts_with('-') => Err(ArgumentError(format!(
+            "{argument} {value:?} would be an option of git: leave out the dash"
         ))),
-        word => Ok(word),
+        value => Ok(value),
     }
 }
 
+/// Fetches the SSH key at `url` into a temporary file that only the user who runs git can read.
 fn private_copy(host: &Host, args: &Args, url: &str) -> Result<TempPath, FunctionError> {
     let mut key = host.fetch(url, args.saltenv())?.open()?;
     let uid = args.filled_text("user")?.and_then(|user| host.uid(&user));

@@ -1,12 +1,13 @@
-//! Grains: facts about the host, under Salt's names, and how the layers of them become one mapping.
+//! Collects facts about the host under Salt's grain names, and merges the layers of grains into one
+//! map.
 //!
 //! ```text
 //!   host facts ← `grains:` of the configuration ← grains.setval             the later one wins
 //! ```
 //!
-//! What changes by itself all the time (uptime, load, free memory) is not a grain: every difference
-//! is reported to the truth. Facts are read when the agent starts and on `saltutil.refresh_grains`,
-//! not at rest.
+//! Values that change constantly, such as uptime, load and free memory, are not grains, because
+//! every change of a grain is written to the cluster's replicated state. The facts are collected
+//! when the agent starts and on `saltutil.refresh_grains`, never while it is idle.
 
 use super::formulas;
 use crate::dir::Directory;
@@ -15,10 +16,13 @@ use saltern_wire::{Map, MinionId, Value};
 use serde_json::json;
 use std::net::IpAddr;
 
-/// Grains that neither the configuration nor `grains.setval` may set.
+/// The grains that neither the configuration nor `grains.setval` may set.
 pub const FIXED: [&str; 2] = ["id", "saltern_version"];
 
-/// Lays the three layers over each other.
+/// Merges the three layers of grains, and adds `id` and `saltern_version`.
+///
+/// `configured` (from the minion's configuration) overrides `host` (the collected facts), and `set`
+/// (from `grains.setval`) overrides both.
 pub fn merged(id: &MinionId, host: &Map, configured: &Map, set: &Map) -> Map {
     let mut all = host.clone();
     all.insert("id".into(), json!(id));
@@ -31,14 +35,13 @@ pub fn merged(id: &MinionId, host: &Map, configured: &Map, set: &Map) -> Map {
     all
 }
 
-/// BLAKE3 of the grains as they are reported.
+/// Returns the BLAKE3 hash of the grains in their JSON form, as they are reported to the masters.
 pub fn digest(grains: &Map) -> [u8; 32] {
-    // `to_value` of a mapping with text keys has no way to fail, and its text is the same for the
-    // same mapping.
+    // Serializing a map with string keys cannot fail, and the same map always gives the same text.
     *blake3::hash(Value::Object(grains.clone()).to_string().as_bytes()).as_bytes()
 }
 
-/// The facts of this host. Blocks for a few milliseconds.
+/// Collects the facts about this host. Blocks for a few milliseconds.
 pub fn host_facts() -> Map {
     let mut facts = Map::new();
     kernel(&mut facts);
@@ -50,23 +53,27 @@ pub fn host_facts() -> Map {
     facts
 }
 
-/// In the data directory: what the state tree's `_grains` gave at the last run.
+/// The name of the file in the minion's data directory that stores the custom grains. These are the
+/// values that the state tree's `_grains` modules returned in the last run.
 pub const OF_TREE: &str = "grains-of-tree";
 
-/// The facts of the host, under those that the state tree's `_grains` gave.
+/// Collects the facts about this host, and overrides them with the stored custom grains from the
+/// state tree's `_grains` modules. `dir` is the minion's data directory.
 pub fn facts_with_tree(dir: &Directory) -> Map {
     host_facts().into_iter().chain(dir.map(OF_TREE).unwrap_or_default()).collect()
 }
 
-/// The name of this host as the kernel has it.
+/// Returns the host name that the kernel reports.
 pub fn hostname() -> String {
     rustix::system::uname().nodename().to_string_lossy().into_owned()
 }
 
+/// Returns the content of the file `path`, or an empty string if it cannot be read.
 pub(super) fn text_of(path: &str) -> String {
     std::fs::read_to_string(path).unwrap_or_default()
 }
 
+/// Adds the grains about the kernel and the CPU architecture.
 fn kernel(facts: &mut Map) {
     let uname = rustix::system::uname();
     let text = |field: &std::ffi::CStr| field.to_string_lossy().into_owned();
@@ -86,7 +93,8 @@ fn kernel(facts: &mut Map) {
     facts.insert("cpuarch".into(), json!(machine));
 }
 
-/// Salt's names of distributions whose id is not simply their name in lower case.
+/// Returns Salt's `os` grain for the `ID` and `NAME` fields of `os-release`. An unknown
+/// distribution gets the first word of its name.
 fn os_name(id: &str, name: &str) -> String {
     match id {
         "debian" => "Debian".into(),
@@ -104,21 +112,23 @@ fn os_name(id: &str, name: &str) -> String {
     }
 }
 
-/// Salt's families.
+/// Returns Salt's `os_family` grain for the `ID` and `ID_LIKE` fields of `os-release`. A
+/// distribution in no known family gets its `os` grain.
 fn os_family(id: &str, like: &str, os: &str) -> String {
-    let is =
+    let is_any_of =
         |names: &[&str]| names.contains(&id) || like.split(' ').any(|other| names.contains(&other));
-    if is(&["debian", "ubuntu"]) {
+    if is_any_of(&["debian", "ubuntu"]) {
         "Debian".into()
-    } else if is(&["rhel", "fedora", "centos", "amzn"]) {
+    } else if is_any_of(&["rhel", "fedora", "centos", "amzn"]) {
         "RedHat".into()
-    } else if is(&["suse", "sles", "opensuse"]) {
+    } else if is_any_of(&["suse", "sles", "opensuse"]) {
         "Suse".into()
     } else {
         os.to_owned()
     }
 }
 
+/// Adds the grains about the distribution from `os-release`, and the machine id and init system.
 fn operating_system(facts: &mut Map) {
     let mut text = text_of("/etc/os-release");
     if text.is_empty() {
@@ -129,6 +139,7 @@ fn operating_system(facts: &mut Map) {
         let line = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix('='));
         line.unwrap_or_default().trim_matches(['"', '\'']).to_owned()
     };
+
     let id = field("ID");
     let name = field("NAME");
     let os = os_name(&id, &name);
@@ -144,6 +155,7 @@ fn operating_system(facts: &mut Map) {
     facts.insert("osfinger".into(), json!(format!("{os}-{major}")));
     facts.insert("osrelease".into(), json!(release));
     facts.insert("os".into(), json!(os));
+
     let machine_id = text_of("/etc/machine-id");
     if !machine_id.trim().is_empty() {
         facts.insert("machine_id".into(), json!(machine_id.trim()));
@@ -153,12 +165,14 @@ fn operating_system(facts: &mut Map) {
     facts.insert("init".into(), json!(init.trim()));
 }
 
+/// Adds the grains about CPUs and memory. Memory sizes are in MiB.
 fn hardware(facts: &mut Map) {
     let cpus = text_of("/proc/cpuinfo");
     let count = cpus.lines().filter(|line| line.starts_with("processor")).count();
     let model = cpus.lines().find_map(|line| line.strip_prefix("model name")?.split_once(':'));
     facts.insert("num_cpus".into(), json!(count.max(1)));
     facts.insert("cpu_model".into(), json!(model.map_or("Unknown", |(_, name)| name.trim())));
+
     let memory = text_of("/proc/meminfo");
     let mebibytes = |name: &str| {
         let line = memory.lines().find_map(|line| line.strip_prefix(name));
@@ -169,6 +183,7 @@ fn hardware(facts: &mut Map) {
     facts.insert("swap_total".into(), json!(mebibytes("SwapTotal:")));
 }
 
+/// Adds the grains about host names, IP addresses and network interfaces.
 fn network(facts: &mut Map) {
     let host = hostname();
     let short = host.split('.').next().unwrap_or_default().to_owned();
@@ -178,26 +193,27 @@ fn network(facts: &mut Map) {
     facts.insert("host".into(), json!(short));
     facts.insert("localhost".into(), json!(host));
     facts.insert("nodename".into(), json!(host));
+
+    // Collect the addresses, both for the whole host and by interface name.
     let mut v4 = Vec::new();
     let mut v6 = Vec::new();
     let mut by_name = Map::new();
-
     let mut v4_by_name = Map::new();
     let mut v6_by_name = Map::new();
-    let mut hardware = Map::new();
+    let mut mac_by_name = Map::new();
     for interface in interfaces() {
-        let of = |wanted: fn(&IpAddr) -> bool| -> Vec<String> {
+        let addresses_where = |predicate: fn(&IpAddr) -> bool| -> Vec<String> {
             let addresses = interface.addresses.iter().map(|(address, _)| address);
-            addresses.filter(|address| wanted(address)).map(ToString::to_string).collect()
+            addresses.filter(|address| predicate(address)).map(ToString::to_string).collect()
         };
-        let own_v4 = of(IpAddr::is_ipv4);
-        let own_v6 = of(IpAddr::is_ipv6);
-        by_name.insert(interface.name.clone(), json!(of(|_| true)));
-        v4_by_name.insert(interface.name.clone(), json!(own_v4));
-        v6_by_name.insert(interface.name.clone(), json!(own_v6));
-        hardware.insert(interface.name.clone(), json!(interface.hardware_address));
-        v4.extend(own_v4);
-        v6.extend(own_v6);
+        let interface_v4 = addresses_where(IpAddr::is_ipv4);
+        let interface_v6 = addresses_where(IpAddr::is_ipv6);
+        by_name.insert(interface.name.clone(), json!(addresses_where(|_| true)));
+        v4_by_name.insert(interface.name.clone(), json!(interface_v4));
+        v6_by_name.insert(interface.name.clone(), json!(interface_v6));
+        mac_by_name.insert(interface.name.clone(), json!(interface.hardware_address));
+        v4.extend(interface_v4);
+        v6.extend(interface_v6);
     }
 
     v4.sort();
@@ -207,27 +223,30 @@ fn network(facts: &mut Map) {
     facts.insert("ip_interfaces".into(), Value::Object(by_name));
     facts.insert("ip4_interfaces".into(), Value::Object(v4_by_name));
     facts.insert("ip6_interfaces".into(), Value::Object(v6_by_name));
-    facts.insert("hwaddr_interfaces".into(), Value::Object(hardware));
+    facts.insert("hwaddr_interfaces".into(), Value::Object(mac_by_name));
 }
 
-/// The full name from `/etc/hosts`, as resolvers look it up first; the plain name if there is none.
+/// Returns the fully qualified name for `host` from `/etc/hosts`, where resolvers look first.
+/// Returns `host` itself if it is already qualified or has no such entry.
 fn fqdn(host: &str) -> String {
     if host.contains('.') {
         return host.to_owned();
     }
 
     let hosts = text_of("/etc/hosts");
-    let full =
-        hosts.lines().map(|line| line.split('#').next().unwrap_or_default()).find_map(|line| {
-            let names: Vec<&str> = line.split_whitespace().skip(1).collect();
-            names
-                .contains(&host)
-                .then(|| names.iter().find(|name| name.contains('.')).copied())
-                .flatten()
-        });
-    full.unwrap_or(host).to_owned()
+    for line in hosts.lines() {
+        let entry = line.split('#').next().unwrap_or_default();
+        let names: Vec<&str> = entry.split_whitespace().skip(1).collect();
+        if names.contains(&host)
+            && let Some(full) = names.iter().find(|name| name.contains('.'))
+        {
+            return (*full).to_owned();
+        }
+    }
+    host.to_owned()
 }
 
+/// Adds the grains about the user that the minion runs as.
 fn user(facts: &mut Map) {
     let uid = rustix::process::geteuid().as_raw();
     let gid = rustix::process::getegid().as_raw();

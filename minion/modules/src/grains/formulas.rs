@@ -1,5 +1,5 @@
-//! Further facts that state trees branch on, under Salt's names. All come from files: no program
-//! runs and no name is resolved.
+//! Additional grains that Salt formulas commonly branch on. All of them are read from files, so
+//! collecting them runs no program and makes no DNS query.
 
 use super::facts::text_of;
 use saltern_wire::{Map, Value};
@@ -7,10 +7,11 @@ use serde_json::json;
 use std::net::IpAddr;
 use std::path::Path;
 
-/// The release of Salt whose behaviour the states have. Formulas choose their syntax by it.
+/// The Salt release whose behaviour the states implement. Formulas read it from the `saltversion`
+/// grain to choose their syntax.
 const SALT_VERSION: &str = "3008.5";
 
-/// Salt's names of hypervisors, by a word in the firmware's vendor or product.
+/// Pairs of a text in the firmware's vendor or product name and Salt's name for that hypervisor.
 const HYPERVISORS: [(&str, &str); 9] = [
     ("KVM", "kvm"),
     ("QEMU", "kvm"),
@@ -23,15 +24,20 @@ const HYPERVISORS: [(&str, &str); 9] = [
     ("Virtual Machine", "HyperV"),
 ];
 
-/// Completes the facts about kernel, operating system, network and user.
+/// Adds the grains about the OS release, DNS, the user's group and shell, virtualization, and the
+/// Salt and Python versions. `facts` must already hold the basic host facts.
 pub(super) fn add(facts: &mut Map) {
     release(facts);
+
+    // Look up the host's addresses in `/etc/hosts` instead of querying DNS.
     let fqdn = facts["fqdn"].clone();
     let hosts = text_of("/etc/hosts");
-    let own = hosts.lines().filter(|line| line.split_whitespace().any(|name| fqdn == name));
-    let (v4, v6): (Vec<IpAddr>, Vec<IpAddr>) = own
+    let fqdn_entries =
+        hosts.lines().filter(|line| line.split_whitespace().any(|name| fqdn == name));
+    let (v4, v6): (Vec<IpAddr>, Vec<IpAddr>) = fqdn_entries
         .filter_map(|line| line.split_whitespace().next()?.parse().ok())
         .partition(IpAddr::is_ipv4);
+
     let groups = text_of("/etc/group");
     let gid = facts["gid"].to_string();
     let group = groups
@@ -51,20 +57,26 @@ pub(super) fn add(facts: &mut Map) {
     ];
 
     facts.extend(more.map(|(name, value)| (name.into(), value)));
+
+    // Take the Python version from the link's target, such as `python3.11`, without running it.
     let python = std::fs::canonicalize("/usr/bin/python3").unwrap_or_default();
     if let Some((_, version)) = python.to_string_lossy().rsplit_once("python") {
         facts.insert("pythonversion".into(), numbers(version));
     }
 }
 
+/// Adds the `lsb_distrib_*` and `osrelease_info` grains. Also adjusts `osrelease`, `osfinger` and
+/// `osarch` to the values that Salt reports for the distribution.
 fn release(facts: &mut Map) {
     let text = |name: &str| facts[name].as_str().unwrap_or_default().to_owned();
     let os = text("os");
     let mut release = text("osrelease");
-    for (name, same) in [("id", "os"), ("codename", "oscodename"), ("release", "osrelease")] {
-        facts.insert(format!("lsb_distrib_{name}"), facts[same].clone());
+    for (name, source_grain) in [("id", "os"), ("codename", "oscodename"), ("release", "osrelease")]
+    {
+        facts.insert(format!("lsb_distrib_{name}"), facts[source_grain].clone());
     }
 
+    // Debian's `os-release` has only the major version.
     let point_release = text_of("/etc/debian_version");
     if os == "Debian" && point_release.starts_with(&format!("{release}.")) {
         release = point_release.trim().into();
@@ -72,7 +84,7 @@ fn release(facts: &mut Map) {
         facts["osfinger"] = json!(format!("Ubuntu-{release}"));
     }
 
-    // The architecture as the package manager calls it.
+    // `osarch` is the package manager's name for the architecture.
     facts["osarch"] = match (facts["os_family"] == "Debian", facts["cpuarch"].as_str()) {
         (false, _) => facts["cpuarch"].clone(),
         (true, Some("i686")) => json!("i386"),
@@ -85,10 +97,12 @@ fn release(facts: &mut Map) {
     facts["osrelease"] = json!(release);
 }
 
+/// Splits a version at its dots into a list. Numeric parts become numbers.
 fn numbers(version: &str) -> Value {
     version.split('.').map(|part| part.parse::<u32>().map_or(json!(part), Value::from)).collect()
 }
 
+/// Builds the `dns` grain from the text of `resolv.conf`.
 fn resolver(configuration: &str) -> Value {
     let values = |key: &str| -> Vec<&str> {
         configuration
@@ -101,11 +115,18 @@ fn resolver(configuration: &str) -> Value {
     let (v6, v4): (Vec<&str>, Vec<&str>) =
         values("nameserver").into_iter().partition(|address| address.contains(':'));
     json!({
-        "nameservers": values("nameserver"), "ip4_nameservers": v4, "ip6_nameservers": v6, "sortlist": values("sortlist"),
-        "domain": values("domain").pop().unwrap_or_default(), "search": values("search"), "options": values("options"),
+        "nameservers": values("nameserver"),
+        "ip4_nameservers": v4,
+        "ip6_nameservers": v6,
+        "sortlist": values("sortlist"),
+        "domain": values("domain").pop().unwrap_or_default(),
+        "search": values("search"),
+        "options": values("options"),
     })
 }
 
+/// Returns the `virtual` grain: "container", the name of a known hypervisor, "virtual" for an
+/// unknown hypervisor, or "physical".
 fn virtualization() -> &'static str {
     if ["/run/systemd/container", "/run/.containerenv", "/.dockerenv"]
         .iter()

@@ -15,24 +15,26 @@ pub(super) const FUNCTIONS: &[Function] = &[
     Function::now("grains.items", items),
 ];
 
-/// Follows `key` into nested mappings and lists.
+/// Returns the grain `key`. If no grain has exactly that name, `key` is split at `delimiter` and
+/// followed through nested maps and lists.
 fn lookup<'a>(grains: &'a Map, key: &str, delimiter: &str) -> Option<&'a Value> {
-    if let Some(found) = grains.get(key) {
-        return Some(found);
+    if let Some(value) = grains.get(key) {
+        return Some(value);
     }
 
     let mut parts = key.split(delimiter);
-    let mut at = grains.get(parts.next()?)?;
+    let mut current = grains.get(parts.next()?)?;
     for part in parts {
-        at = match at {
+        current = match current {
             Value::Object(map) => map.get(part)?,
             Value::Array(items) => items.get(part.parse::<usize>().ok()?)?,
             Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => return None,
         };
     }
-    Some(at)
+    Some(current)
 }
 
+/// Implements `grains.get`. A missing grain gives `default`, or an empty string.
 fn get(context: &Context, args: &Args) -> Outcomes {
     let key = args.required_text("key")?;
     let delimiter =
@@ -41,11 +43,14 @@ fn get(context: &Context, args: &Args) -> Outcomes {
     Ok(lookup(&context.grains, &key, &delimiter).cloned().unwrap_or_else(default).into())
 }
 
+/// Implements `grains.item`, which returns a map of the requested grains. A missing grain gives an
+/// empty string.
 fn item(context: &Context, args: &Args) -> Outcomes {
-    let found = |key: &String| {
+    let value_of = |key: &String| {
         lookup(&context.grains, key, ":").cloned().unwrap_or_else(|| Value::String(String::new()))
     };
-    let all: Map = args.rest_texts()?.into_iter().map(|key| (key.clone(), found(&key))).collect();
+    let all: Map =
+        args.rest_texts()?.into_iter().map(|key| (key.clone(), value_of(&key))).collect();
     Ok(Value::Object(all).into())
 }
 
@@ -62,14 +67,14 @@ mod tests {
     fn colons_lead_into_nested_grains() {
         let grains =
             json!({"a": {"b": [1, {"c": 2}]}, "x:y": 3}).as_object().expect("a mapping").clone();
-        for (key, expect) in [
+        for (key, expected) in [
             ("a:b:1:c", Some(json!(2))),
             ("x:y", Some(json!(3))),
             ("a:z", None),
             ("q", None),
             ("a:b:9", None),
         ] {
-            assert_eq!(lookup(&grains, key, ":").cloned(), expect, "{key}");
+            assert_eq!(lookup(&grains, key, ":").cloned(), expected, "{key}");
         }
     }
 }

@@ -1,5 +1,5 @@
-//! `ini.*`: single options and sections of INI files. A file that is as wanted is not written, so
-//! it keeps its layout.
+//! The `ini.*` states, which manage individual options and sections of INI files. A file that needs
+//! no change is not rewritten, so it keeps its formatting.
 
 mod document;
 
@@ -42,7 +42,8 @@ pub(super) const STATES: &[State] = &[
     },
 ];
 
-/// `edit` changes the document in memory and returns what it changed.
+/// Checks an `ini` state. `edit` applies the state to the parsed file in memory and returns the
+/// changes that it made.
 fn look(
     host: &Host,
     args: &Args,
@@ -63,11 +64,15 @@ fn look(
     })
 }
 
+/// Applies `ini.options_present` to `document` and returns the changes.
+///
+/// In the `sections` argument, a map is a section, and any other value is an option before the
+/// first section. With `strict`, all other sections and options are removed.
 fn options_present(document: &mut Document, args: &Args) -> Result<Map, FunctionError> {
-    let (sections, top): (Map, Map) =
+    let (sections, top_level): (Map, Map) =
         args.mapping("sections")?.into_iter().partition(|(_, value)| value.is_object());
     let is_strict = args.flag("strict", false)? && args.filled("sections").is_some();
-    let mut changes = set_options(document, "", &top, is_strict)?;
+    let mut changes = set_options(document, "", &top_level, is_strict)?;
     for (name, before) in
         remove_sections(document, |name| is_strict && !sections.contains_key(name))
     {
@@ -89,20 +94,24 @@ fn options_present(document: &mut Document, args: &Args) -> Result<Map, Function
     Ok(changes)
 }
 
+/// Sets the `desired` options in `section`, and returns the old and new value of each changed
+/// option. If `is_strict` is set, also removes the section's other options.
+///
+/// Fails if a line of a value would be read back as a section header.
 fn set_options(
     document: &mut Document,
     section: &str,
-    wanted: &Map,
+    desired: &Map,
     is_strict: bool,
 ) -> Result<Map, FunctionError> {
     let old = document.options(section);
     let mut changes = Map::new();
-    for (key, before) in old.iter().filter(|(key, _)| is_strict && !wanted.contains_key(*key)) {
+    for (key, before) in old.iter().filter(|(key, _)| is_strict && !desired.contains_key(*key)) {
         document.remove(section, key);
         changes.insert(key.clone(), json!({"before": before, "after": null}));
     }
 
-    for (key, value) in wanted {
+    for (key, value) in desired {
         let before = old.get(key).and_then(Value::as_str);
         let after = document::as_written(&python::text(value));
         if after.lines().skip(1).any(|line| document::header(line.trim()).is_some()) {
@@ -119,11 +128,17 @@ fn set_options(
     Ok(changes)
 }
 
+/// Applies `ini.options_absent` to `document`, and returns the removed options with their values.
+///
+/// In the `sections` argument, a list or map names the options to remove from that section. With
+/// any other value, the key names an option before the first section.
 fn options_absent(document: &mut Document, args: &Args) -> Result<Map, FunctionError> {
     let mut remove = |section: &str, keys: Vec<String>| {
         let mut removed = document.options(section);
         removed.retain(|key, _| keys.contains(key));
-        keys.iter().for_each(|key| document.remove(section, key));
+        for key in &keys {
+            document.remove(section, key);
+        }
         removed
     };
 
@@ -131,9 +146,12 @@ fn options_absent(document: &mut Document, args: &Args) -> Result<Map, FunctionE
     for (name, keys) in args.mapping("sections")? {
         let listed = keys.as_array().map(|keys| keys.iter().map(python::text).collect());
         match listed.or_else(|| Some(keys.as_object()?.keys().cloned().collect())) {
-            Some(keys) => changes.extend(
-                Some(remove(&name, keys)).filter(|it| !it.is_empty()).map(|it| (name, it.into())),
-            ),
+            Some(keys) => {
+                let removed = remove(&name, keys);
+                if !removed.is_empty() {
+                    changes.insert(name, removed.into());
+                }
+            }
             None => changes.extend(remove("", vec![name])),
         }
     }
@@ -141,23 +159,31 @@ fn options_absent(document: &mut Document, args: &Args) -> Result<Map, FunctionE
     Ok(changes)
 }
 
+/// Applies `ini.sections_present` to `document` and returns the changes.
 fn sections_present(document: &mut Document, args: &Args) -> Result<Map, FunctionError> {
-    let added = args.texts("sections")?.into_iter().filter(|name| document.add(name));
-    Ok(added.map(|name| (name, json!({"before": null, "after": {}}))).collect())
+    let mut changes = Map::new();
+    for name in args.texts("sections")? {
+        if document.add(&name) {
+            changes.insert(name, json!({"before": null, "after": {}}));
+        }
+    }
+    Ok(changes)
 }
 
+/// Applies `ini.sections_absent` to `document`, and returns the removed sections.
 fn sections_absent(document: &mut Document, args: &Args) -> Result<Map, FunctionError> {
     let names = args.texts("sections")?;
     Ok(remove_sections(document, |name| names.contains(name)))
 }
 
-/// Returns the options of each section that went.
-fn remove_sections(document: &mut Document, goes: impl Fn(&String) -> bool) -> Map {
+/// Removes each named section for which `should_remove` is true. Returns the options that those
+/// sections had, by section name.
+fn remove_sections(document: &mut Document, should_remove: impl Fn(&String) -> bool) -> Map {
     let names = document
         .sections
         .iter()
         .map(|section| &section.name)
-        .filter(|name| !name.is_empty() && goes(name));
+        .filter(|name| !name.is_empty() && should_remove(name));
     let removed: Map = names.map(|name| (name.clone(), document.options(name).into())).collect();
     document.sections.retain(|section| !removed.contains_key(&section.name));
     removed

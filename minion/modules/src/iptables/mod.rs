@@ -1,8 +1,8 @@
-//! The states `iptables.*`: chains, rules and policies of the packet filter, and the file that
-//! restores them at boot.
+//! The `iptables.*` states, which manage the chains, rules and policies of the packet filter, and
+//! the file that restores them at boot.
 //!
-//! **Invariant.** With `save`, a state holds only if that file has what the kernel has: a run that
-//! was killed in between is finished by the next one.
+//! With `save`, a state is in sync only if that file matches the rules in the kernel. If a run is
+//! killed after changing the rules but before saving them, the next run saves them.
 
 mod rule;
 
@@ -48,12 +48,16 @@ pub(crate) const STATES: &[State] = &[
     }),
 ];
 
-/// Finds the commands that one declaration needs, each as the words behind
-/// `iptables --table TABLE`.
+/// A function that compares one rule, chain or policy with the kernel's table, and returns the
+/// `iptables` commands that are needed.
 type Compare = fn(&Filter<'_>) -> Commands;
 
+/// The `iptables` commands to run. Each is the list of arguments that follow
+/// `iptables --table TABLE`.
 type Commands = Result<Vec<Vec<String>>, FunctionError>;
 
+/// Checks an `iptables` state by calling `compare` for each of its rules. The change runs all
+/// needed commands, and then saves the rules if requested.
 fn look(host: &Host, args: &Args, compare: Compare) -> Looked {
     let name = args.required_text("name")?;
     let declarations = declarations(args)?;
@@ -75,7 +79,8 @@ fn look(host: &Host, args: &Args, compare: Compare) -> Looked {
     })
 }
 
-/// The items of `rules`, or the state itself.
+/// Returns the arguments of each item in the `rules` argument, or the state's own arguments if it
+/// has no `rules`.
 fn declarations(args: &Args) -> Result<Vec<Args>, ArgumentError> {
     if args.get("rules").is_none() {
         return Ok(vec![args.clone()]);
@@ -85,7 +90,8 @@ fn declarations(args: &Args) -> Result<Vec<Args>, ArgumentError> {
     args.list("rules").iter().cloned().map(bind).collect()
 }
 
-/// Compares anew, since an earlier item of `rules` may have moved the positions.
+/// Runs the commands that one rule needs. The rule is compared again first, because an earlier item
+/// of `rules` may have shifted the positions.
 fn act(host: &HostMut, args: &Args, compare: Compare) -> Result<(), FunctionError> {
     let filter = Filter::new(host, args)?;
     compare(&filter)?
@@ -93,17 +99,20 @@ fn act(host: &HostMut, args: &Args, compare: Compare) -> Result<(), FunctionErro
         .try_for_each(|words| host.execute(&filter.iptables.clone().args(words)))
 }
 
+/// Writes the kernel's rules to the file that `save` selects, unless that file is up to date.
 fn save(host: &HostMut, args: &Args) -> Result<(), FunctionError> {
     let Some((file, text)) = Filter::new(host, args)?.unsaved()? else { return Ok(()) };
     host.create_dirs(file.with_file_name(""))?;
     host.write(file, text, 0o644)
 }
 
-/// One table of one family.
+/// One table of the packet filter for IPv4 or IPv6, with the arguments of the rule that is being
+/// checked.
 struct Filter<'a> {
     host: &'a Host,
     args: &'a Args,
     is_ipv6: bool,
+    /// The base command, which already selects the table.
     iptables: Program,
 }
 
@@ -119,6 +128,8 @@ impl<'a> Filter<'a> {
         Ok(Self { host, args, is_ipv6, iptables })
     }
 
+    /// Describes the pending work for a dry run: the commands that `compare` finds, or else the
+    /// need to save the rules. The list is empty if nothing is needed.
     fn foretell(&self, compare: Compare) -> Result<Vec<String>, FunctionError> {
         let commands = compare(self)?;
         if commands.is_empty() {
@@ -129,12 +140,13 @@ impl<'a> Filter<'a> {
         Ok(commands.iter().map(|words| words.join(" ")).collect())
     }
 
-    /// The argument `chain`; for the states about chains, their name.
+    /// Returns the validated chain name in the argument called `argument`. That is `chain` for most
+    /// states, and `name` for those that create or delete a chain.
     fn chain(&self, argument: &str) -> Result<String, ArgumentError> {
         self.args.word(argument, "._-:+/@")
     }
 
-    /// How many lines of `--list-rules` begin with these words.
+    /// Counts the lines of `iptables --list-rules` that begin with `words`.
     fn count(&self, words: &[&str]) -> Result<usize, FunctionError> {
         let listed = self.host.output(&self.iptables.clone().arg("--list-rules"))?;
         Ok(listed
@@ -143,31 +155,39 @@ impl<'a> Filter<'a> {
             .count())
     }
 
-    /// `action`, the chain, and the rule.
+    /// Returns the command-line arguments for `action` (such as `--append`) on the state's chain
+    /// and rule.
     fn rule(&self, action: &str) -> Result<Vec<String>, ArgumentError> {
         Ok([vec![action.into(), self.chain("chain")?], rule::words(self.args)?].concat())
     }
 
+    /// Returns whether the chain has the state's rule. A missing chain or jump target means that it
+    /// does not.
     fn has_rule(&self) -> Result<bool, FunctionError> {
-        let ran = self.host.query(&self.iptables.clone().args(self.rule("--check")?))?;
+        let output = self.host.query(&self.iptables.clone().args(self.rule("--check")?))?;
         let lacks_target = ["does not exist", "Couldn't load target"]
             .iter()
-            .any(|words| ran.stderr.contains(words));
-        if ran.retcode == 1 || lacks_target { Ok(false) } else { ran.checked().map(|_| true) }
+            .any(|message| output.stderr.contains(message));
+        if output.retcode == 1 || lacks_target { Ok(false) } else { output.checked().map(|_| true) }
     }
 
-    /// The file that `save` names and what belongs into it, unless it has that.
+    /// Returns the path of the rules file and the text to write to it. Returns `None` if `save` is
+    /// not set or the file is up to date.
+    ///
+    /// Lines that match the `iptables.save_filters` setting are left out.
     fn unsaved(&self) -> Result<Option<(PathBuf, String)>, FunctionError> {
         let Some(save) = self.args.filled("save") else { return Ok(None) };
         let file = match save.as_str() {
             Some(_) => crate::file::absolute(self.host, self.args, "save")?,
             None => self.usual_file()?,
         };
+
         let mut text = self.host.output(&self.host.tool(if self.is_ipv6 {
             "ip6tables-save"
         } else {
             "iptables-save"
         }))?;
+
         let filters = self.host.tree().option("iptables.save_filters")?.unwrap_or_default();
         for pattern in filters.as_array().into_iter().flatten() {
             let pattern = Regex::new(&python::text(pattern))?;
@@ -178,6 +198,8 @@ impl<'a> Filter<'a> {
         Ok((!is_saved).then(|| (file.into(), file_of(text.lines()))))
     }
 
+    /// Returns the file from which this distribution restores the rules at boot. Fails for an
+    /// unknown distribution.
     fn usual_file(&self) -> Result<String, ArgumentError> {
         let (program, version) = if self.is_ipv6 { ("ip6tables", 6) } else { ("iptables", 4) };
         match self.host.grain("os_family").unwrap_or_default() {
@@ -192,7 +214,8 @@ impl<'a> Filter<'a> {
     }
 }
 
-/// The lines of `iptables-save` without dates and counters.
+/// Returns the lines of `iptables-save` output without the parts that always change: comments,
+/// which hold dates, and the packet counters of chains.
 fn essence(saved: &str) -> impl Iterator<Item = &str> {
     let lines = saved.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
     lines.map(|line| {
@@ -200,20 +223,23 @@ fn essence(saved: &str) -> impl Iterator<Item = &str> {
     })
 }
 
-fn unless(holds: bool, command: Vec<String>) -> Commands {
-    Ok(if holds { Vec::new() } else { vec![command] })
+/// Returns `command` as the only command to run, or no commands if `is_in_sync` is true.
+fn unless(is_in_sync: bool, command: Vec<String>) -> Commands {
+    Ok(if is_in_sync { Vec::new() } else { vec![command] })
 }
 
 fn append(filter: &Filter<'_>) -> Commands {
     unless(filter.has_rule()?, filter.rule("--append")?)
 }
 
+/// Returns the command that inserts the rule at `position`, unless the chain has it anywhere.
 fn insert(filter: &Filter<'_>) -> Commands {
     let position: isize = filter
         .args
         .integer("position")?
         .ok_or_else(|| ArgumentError("position is missing".into()))?;
 
+    // A negative position counts from the end of the chain.
     let position = match usize::try_from(position) {
         Ok(position) => position,
         Err(_) => (filter.count(&["-A", &filter.chain("chain")?])? + 1)
@@ -226,6 +252,8 @@ fn insert(filter: &Filter<'_>) -> Commands {
     unless(filter.has_rule()?, command)
 }
 
+/// Returns the command that deletes the rule at `position`, or else the state's rule if the chain
+/// has it.
 fn delete(filter: &Filter<'_>) -> Commands {
     match filter.args.integer::<usize>("position")? {
         Some(position) => {
@@ -235,6 +263,8 @@ fn delete(filter: &Filter<'_>) -> Commands {
     }
 }
 
+/// Returns the command that flushes `chain`, or the whole table if no chain is given, unless there
+/// are no rules.
 fn flush(filter: &Filter<'_>) -> Commands {
     let Some(chain) = filter.args.filled("chain").map(|_| filter.chain("chain")).transpose()?
     else {

@@ -1,5 +1,5 @@
-//! What is mounted at a path, and whether that is what an entry asks for. The kernel words devices
-//! and options in its own way.
+//! Finds the file system that is mounted at a path, and compares it with a desired fstab entry. The
+//! kernel often reports devices and options in a different form than fstab uses.
 
 use super::fstab::Entry;
 use crate::host::cannot;
@@ -8,13 +8,14 @@ use crate::{Access, Args, FunctionError, Host};
 use saltern_wire::Value;
 use std::os::unix::fs::MetadataExt;
 
-/// Options for mount(8) and its helpers, which the kernel does not show.
+/// The options for mount(8) and its helpers that the kernel never reports, separated by spaces.
 const INVISIBLE: &str = "_netdev actimeo auto backup-volfile-servers bg bind comment credentials \
                          defaults delay_connect direct-io-mode fg group intr loop noauto \
                          nobootwait nofail nointr nonempty nouser owner password port rbind \
                          reconnect retry secret secretfile soft transform_symlinks user users";
 
-/// Options that are shown by the absence of another.
+/// Pairs of an option that the kernel does not report and its opposite. The first is in effect if
+/// the second is absent.
 const OPPOSITES: [(&str, &str); 6] = [
     ("async", "sync"),
     ("atime", "noatime"),
@@ -24,25 +25,27 @@ const OPPOSITES: [(&str, &str); 6] = [
     ("suid", "nosuid"),
 ];
 
-/// Values that tmpfs does not show, because they are its defaults.
+/// The options that tmpfs does not report, because they are its defaults.
 const UNSHOWN: [&str; 3] = ["uid=0", "gid=0", "mode=1777"];
 
-/// A row of findmnt(8).
+/// A mounted file system, as one row of the JSON output of findmnt(8).
 pub(super) struct Active(Value);
 
 impl Active {
-    /// The topmost mount at `name`.
+    /// Returns the topmost mount at the path `name`, or `None` if that is not a mount point.
+    ///
+    /// Fails if `findmnt` fails or its output cannot be parsed.
     pub(super) fn at(host: &Host, name: &str) -> Result<Option<Self>, FunctionError> {
         let findmnt = host.tool(
             "findmnt --json --list --nofsroot --output \
              SOURCE,OPTIONS,UUID,LABEL,PARTUUID,PARTLABEL",
         );
-        let ran = host.query(&findmnt.arg("--mountpoint").path_arg("", name, Access::ByName))?;
-        if ran.retcode == 1 && ran.stderr.is_empty() {
+        let output = host.query(&findmnt.arg("--mountpoint").path_arg("", name, Access::ByName))?;
+        if output.retcode == 1 && output.stderr.is_empty() {
             return Ok(None);
         }
 
-        let listed: Value = ran.checked()?.parse().map_err(cannot("understand", "findmnt"))?;
+        let listed: Value = output.checked()?.parse().map_err(cannot("understand", "findmnt"))?;
         Ok(listed["filesystems"].as_array().and_then(|rows| rows.last()).cloned().map(Self))
     }
 
@@ -50,7 +53,10 @@ impl Active {
         self.0["source"].as_str().unwrap_or_default()
     }
 
-    /// Whether it is `device`, or has a name that `device_name_regex` accepts.
+    /// Returns whether this mount, at the mount point `name`, is of `device`. A source that matches
+    /// the `device_name_regex` argument is accepted too.
+    ///
+    /// Fails if a regular expression is invalid or a path cannot be examined.
     pub(super) fn is_of(
         &self,
         host: &Host,
@@ -65,17 +71,19 @@ impl Active {
             }
         }
 
-        if let Some((tag, wanted)) = tag(device) {
+        // Compare tags such as `UUID=…` and network sources by their text.
+        if let Some((tag, expected)) = tag(device) {
             return Ok(self.0[tag]
                 .as_str()
-                .is_some_and(|found| found.eq_ignore_ascii_case(wanted)));
+                .is_some_and(|actual| actual.eq_ignore_ascii_case(expected)));
         }
         if !is_path(device) {
-            // FUSE has its program in front: `sshfs#host:/`.
+            // A FUSE device has its program as a prefix, as in `sshfs#host:/`.
             let device = device.split_once('#').map_or(device, |(_, device)| device);
             return Ok(device.trim_end_matches('/') == source.trim_end_matches('/'));
         }
 
+        // A path may be a link to the device, or the image file behind a loop device.
         let path = host.resolve(device);
         let block = source.trim_start_matches("/dev/");
         let image = host.read_text(format!("/sys/block/{block}/loop/backing_file"))?;
@@ -85,12 +93,20 @@ impl Active {
             return Ok(true);
         }
 
+        // In a bind mount, the source and the mount point are the same inode.
         let both = host.metadata(device)?.zip(host.metadata(name)?);
-        Ok(both
-            .is_some_and(|(bound, point)| (bound.dev(), bound.ino()) == (point.dev(), point.ino())))
+        Ok(both.is_some_and(|(device_file, mount_point)| {
+            (device_file.dev(), device_file.ino()) == (mount_point.dev(), mount_point.ino())
+        }))
     }
 
-    /// The options that have to come, and those of the `former` entry that have to go.
+    /// Returns the mount options that require a remount: those of `entry` that are not in effect,
+    /// and those that are still in effect although `entry` no longer has them.
+    ///
+    /// `former` holds the options of the previous fstab entry. Options that the kernel never
+    /// reports are ignored.
+    ///
+    /// Fails if an argument is malformed.
     pub(super) fn wrong_options(
         &self,
         host: &Host,
@@ -98,9 +114,12 @@ impl Active {
         entry: &Entry,
         former: &[String],
     ) -> Result<Vec<String>, FunctionError> {
+        // Collect the options that cannot be compared, because the kernel does not report them.
         let mut invisible: Vec<String> = INVISIBLE.split(' ').map(Into::into).collect();
-        for more in ["extra_mount_invisible_options", "extra_mount_invisible_keys", "hidden_opts"] {
-            invisible.extend(args.items(more)?);
+        for argument in
+            ["extra_mount_invisible_options", "extra_mount_invisible_keys", "hidden_opts"]
+        {
+            invisible.extend(args.items(argument)?);
         }
 
         let by_fstype = args.mapping("extra_mount_ignore_fs_keys")?;
@@ -116,36 +135,41 @@ impl Active {
         invisible.extend((entry.fstype == "ramfs").then(|| "size".into()));
         let is_visible = |option: &&String| {
             !option.to_lowercase().starts_with("x-")
-                && !invisible.iter().any(|it| it == *option || it == key(option))
+                && !invisible.iter().any(|hidden| hidden == *option || hidden == key(option))
         };
 
         let translations = args.mapping("extra_mount_translate_options")?;
-        let is_in_force = |option: &String| match translations.get(option) {
-            Some(shown) => self.has(host, &python::text(shown)),
-            // The kernel turns a share of the memory into bytes.
+        let is_in_effect = |option: &String| match translations.get(option) {
+            Some(reported) => self.has(host, &python::text(reported)),
+            // The kernel reports a percentage of memory in bytes, so rely on the old fstab entry.
             None if option.ends_with('%') => former.contains(option),
             None => self.has(host, option),
         };
 
-        let coming = entry.options.iter().filter(|option| !is_in_force(option));
-        let going = former.iter().filter(|old| {
-            is_in_force(old) && !entry.options.iter().any(|new| key(new) == key(old))
+        let to_add = entry.options.iter().filter(|option| !is_in_effect(option));
+        let to_remove = former.iter().filter(|old| {
+            is_in_effect(old) && !entry.options.iter().any(|new| key(new) == key(old))
         });
-        Ok(coming.chain(going).filter(is_visible).cloned().collect())
+        Ok(to_add.chain(to_remove).filter(is_visible).cloned().collect())
     }
 
+    /// Returns whether `option` is in effect on this mount, including options that are only
+    /// implied.
     fn has(&self, host: &Host, option: &str) -> bool {
-        let shown: Vec<String> =
-            python::text(&self.0["options"]).split(',').map(|shown| plain(host, shown)).collect();
-        let lacks = |name: &str| !shown.iter().any(|shown| key(shown) == name);
+        let reported: Vec<String> = python::text(&self.0["options"])
+            .split(',')
+            .map(|reported| plain(host, reported))
+            .collect();
+        let lacks = |name: &str| !reported.iter().any(|reported| key(reported) == name);
         let option = plain(host, option);
-        shown.contains(&option)
+        reported.contains(&option)
             || OPPOSITES.iter().any(|(name, opposite)| *name == option && lacks(opposite))
             || UNSHOWN.contains(&option.as_str()) && lacks(key(&option))
     }
 }
 
-/// Of `UUID=…` and its kin, the column of findmnt and the value.
+/// Parses a device of the form `UUID=…`, `LABEL=…`, `PARTUUID=…` or `PARTLABEL=…`. Returns the
+/// matching column of `findmnt` and the value, or `None` for any other device.
 pub(super) fn tag(device: &str) -> Option<(&'static str, &str)> {
     let (tag, value) = device.split_once('=')?;
     let column = ["uuid", "label", "partuuid", "partlabel"]
@@ -154,16 +178,17 @@ pub(super) fn tag(device: &str) -> Option<(&'static str, &str)> {
     Some((column, value.trim_matches('"')))
 }
 
-/// Whether a device is a file of the host. `//server/share` is not.
+/// Returns whether `device` is a local path. A network share such as `//server/share` is not.
 pub(super) fn is_path(device: &str) -> bool {
     device.starts_with('/') && !device.starts_with("//")
 }
 
+/// Returns the name of a mount option, without its `=value`.
 fn key(option: &str) -> &str {
     option.split('=').next().unwrap_or(option)
 }
 
-/// One spelling for an option that has several.
+/// Returns the canonical spelling of a mount option, so that equivalent options compare equal.
 fn plain(host: &Host, option: &str) -> String {
     let respelled = match option.split_once('=') {
         None if matches!(option, "tcp" | "udp") => Some(format!("proto={option}")),

@@ -1,19 +1,21 @@
-//! Entries of fstab(5). Lines that a state is not about stay as they are.
+//! Parses and edits the entries of fstab(5). Lines that a state does not manage are left unchanged.
 
 use crate::words::file_of;
 use crate::{Args, ArgumentError};
 
-/// The fields, by the names that `match_on` has for them.
+/// The names that the `match_on` argument uses for the fields of an entry, in file order.
 const FIELDS: [&str; 6] = ["device", "name", "fstype", "opts", "dump", "pass_num"];
 
-/// File systems of which one device is mounted in several places: an entry is known by its mount
-/// point.
+/// The file system types whose device can be mounted in several places, separated by spaces. Their
+/// entries are identified by mount point instead of by device.
 const SHARED: &str = "btrfs ceph cgroup debugfs devtmpfs fusectl glusterfs nfs nfs4 none proc \
                       securityfs sysfs tmpfs";
 
+/// An entry of fstab, with escape sequences decoded.
 #[derive(Clone)]
 pub(super) struct Entry {
     pub(super) device: String,
+    /// The mount point.
     pub(super) name: String,
     pub(super) fstype: String,
     pub(super) options: Vec<String>,
@@ -22,6 +24,7 @@ pub(super) struct Entry {
 }
 
 impl Entry {
+    /// Parses a line of fstab. Returns `None` for a comment, a blank line or a malformed entry.
     pub(super) fn parse(line: &str) -> Option<Self> {
         let mut fields =
             line.split_whitespace().take_while(|field| !field.starts_with('#')).map(unescaped);
@@ -40,11 +43,18 @@ impl Entry {
         })
     }
 
+    /// Returns whether the entry's mount point is `name`, ignoring trailing slashes.
     pub(super) fn is_at(&self, name: &str) -> bool {
         self.name.trim_end_matches('/') == name.trim_end_matches('/')
     }
 
-    /// `text` with this entry, and Salt's word for that change; `None` if it has it.
+    /// Adds this entry to the fstab content `text`, or updates the existing entries that it
+    /// corresponds to.
+    ///
+    /// Returns the new content and Salt's word for the change ("new" or "update"). Returns `None`
+    /// if no change is needed.
+    ///
+    /// Fails if the `match_on` argument names an unknown field.
     pub(super) fn kept_in(
         &self,
         text: &str,
@@ -52,24 +62,30 @@ impl Entry {
     ) -> Result<Option<(String, &'static str)>, ArgumentError> {
         let own = self.comparable();
         let compared = self.identifying_fields(args)?;
-        let mut is_there = false;
+        let mut is_present = false;
         let mut is_updated = false;
-        let new = file_of(text.lines().map(|line| {
+        let mut lines: Vec<String> = Vec::new();
+        for line in text.lines() {
             let other = Self::parse(line).map(|entry| entry.comparable());
-            let other = other.filter(|other| compared.iter().all(|at| other[*at] == own[*at]));
-            is_there |= other.is_some();
+            let other =
+                other.filter(|other| compared.iter().all(|index| other[*index] == own[*index]));
+            is_present |= other.is_some();
             let differs = other.is_some_and(|other| other != own);
             is_updated |= differs;
-            if differs { self.line() } else { line.into() }
-        }));
+            lines.push(if differs { self.line() } else { line.into() });
+        }
+        let new = file_of(lines);
 
-        Ok(if is_there {
+        Ok(if is_present {
             is_updated.then_some((new, "update"))
         } else {
             Some((new + &self.line() + "\n", "new"))
         })
     }
 
+    /// Returns the indexes of the fields that identify this entry in fstab, from the `match_on`
+    /// argument. The default is the device, or the mount point for a file system that can be
+    /// mounted several times.
     fn identifying_fields(&self, args: &Args) -> Result<Vec<usize>, ArgumentError> {
         let mut names = args.texts("match_on")?;
         if names.is_empty() || names == ["auto"] {
@@ -91,12 +107,15 @@ impl Entry {
             .collect()
     }
 
+    /// Returns the fields in a form for comparison, with sorted options and no trailing slash on
+    /// the mount point.
     fn comparable(&self) -> [String; 6] {
-        let mut plain = Self { name: self.name.trim_end_matches('/').into(), ..self.clone() };
-        plain.options.sort();
-        plain.fields()
+        let mut normalized = Self { name: self.name.trim_end_matches('/').into(), ..self.clone() };
+        normalized.options.sort();
+        normalized.fields()
     }
 
+    /// Returns the fields as they are written in fstab, with spaces and tabs escaped.
     fn fields(&self) -> [String; 6] {
         let Self { device, name, fstype, options, dump, pass_num } = self;
         let fields =
@@ -110,7 +129,8 @@ impl Entry {
     }
 }
 
-/// A field of the file, or an argument that is written like one.
+/// Decodes the escaped spaces and tabs in an fstab field, or in an argument that is written like
+/// one.
 pub(super) fn unescaped(field: &str) -> String {
     field.replace(r"\040", " ").replace(r"\ ", " ").replace(r"\011", "\t")
 }

@@ -1,8 +1,8 @@
-//! The states `mount.*`: file systems, now and in fstab.
+//! The `mount.*` states, which manage mounted file systems and their entries in fstab.
 //!
-//! **Invariants.** fstab changes last, so an entry that could not be mounted does not stop the next
-//! boot. A file system does not make way for a device that is not there, and one that is busy is
-//! not detached.
+//! fstab is changed last, so an entry that cannot be mounted never blocks the next boot. A mounted
+//! file system is not unmounted in favour of a device that does not exist. A busy file system is
+//! never detached.
 
 mod active;
 mod fstab;
@@ -41,16 +41,19 @@ pub(crate) const STATES: &[State] = &[
     .on_watch(unmounted),
 ];
 
-/// What a state has to do, in this order.
+/// The actions that a `mount` state must perform, in the order of the fields.
 #[derive(Default)]
 struct Steps {
+    /// The directory to create, and its owner.
     mount_point: Option<(String, Ownership)>,
+    /// The `mount` and `umount` commands to run.
     programs: Vec<Program>,
-    /// Its path and its new text.
+    /// The path of the fstab file and its new text.
     fstab: Option<(String, String)>,
 }
 
 impl Steps {
+    /// Performs the steps in order, and stops at the first that fails.
     fn take(self, host: &HostMut) -> Result<(), FunctionError> {
         if let Some((path, owner)) = self.mount_point {
             host.create_dirs_with(path.as_ref(), owner.permissions(host)?)?;
@@ -60,15 +63,18 @@ impl Steps {
     }
 }
 
+/// Checks the `mount.mounted` state. Compares the desired entry with the current mount, and then
+/// with fstab.
 fn mounted(host: &Host, args: &Args) -> Looked {
     let entry = wanted(host, args)?;
-    let (config, fstab) = read_fstab(host, args)?;
+    let (fstab_path, fstab) = read_fstab(host, args)?;
     let name = &entry.name;
 
     let persists = args.flag("persist", true)?;
     let mut steps = Steps::default();
     let mut changes = json!({});
     match Active::at(host, name)? {
+        // Nothing is mounted there.
         None => {
             if args.flag("mkmnt", false)? && host.metadata(name)?.is_none() {
                 steps.mount_point = Some((
@@ -84,6 +90,7 @@ fn mounted(host: &Host, args: &Args) -> Looked {
             }
         }
         Some(_) if !args.flag("mount", true)? => {}
+        // Another device is mounted there. Replace it, but only if the new device exists.
         Some(active) if !active.is_of(host, args, &entry.device, name)? => {
             if !may_exist(host, &entry.device)? {
                 return Found::lacking(format!(
@@ -93,8 +100,12 @@ fn mounted(host: &Host, args: &Args) -> Looked {
             }
 
             steps.programs = vec![umount(host, args, name)?, mount(host, args, &entry, "")?];
-            changes = json!({"umount": format!("Forced unmount because it was {}", active.source()), "mount": true});
+            changes = json!({
+                "umount": format!("Forced unmount because it was {}", active.source()),
+                "mount": true
+            });
         }
+        // The right device is mounted. The old fstab entry shows which options were removed.
         Some(active) => {
             let is_former = |old: &Entry| persists && old.is_at(name) && old.device == entry.device;
             let former =
@@ -108,9 +119,11 @@ fn mounted(host: &Host, args: &Args) -> Looked {
         }
     }
 
-    if let Some((text, how)) = entry.kept_in(&fstab, args)?.filter(|_| persists) {
-        steps.fstab = Some((config, text));
-        changes["persist"] = json!(how);
+    if let Some((text, change_kind)) = entry.kept_in(&fstab, args)?
+        && persists
+    {
+        steps.fstab = Some((fstab_path, text));
+        changes["persist"] = json!(change_kind);
     }
     if changes == json!({}) {
         return Found::as_wanted(format!("Mount point {name} is in the correct state"));
@@ -120,6 +133,8 @@ fn mounted(host: &Host, args: &Args) -> Looked {
     Found::to_be(name, verb, changes, |host| steps.take(host))
 }
 
+/// Checks `mount.mounted` after a watched state has changed. The file system is always remounted,
+/// unless `mount` is false.
 fn remounted(host: &Host, args: &Args) -> Looked {
     if !args.flag("mount", true)? {
         return mounted(host, args);
@@ -129,6 +144,8 @@ fn remounted(host: &Host, args: &Args) -> Looked {
     Found::to_be(&entry.name, "remounted", json!({"remount": true}), |host| steps.take(host))
 }
 
+/// Checks the `mount.unmounted` state. If `device` is given, only a mount or fstab entry of that
+/// device is removed.
 fn unmounted(host: &Host, args: &Args) -> Looked {
     let name = absolute(host, args, "name")?;
     let device = args.filled_line("device")?;
@@ -141,13 +158,14 @@ fn unmounted(host: &Host, args: &Args) -> Looked {
         changes["umount"] = json!(true);
     }
 
-    let (config, fstab) = read_fstab(host, args)?;
-    let is_meant = |entry: Entry| {
+    let (fstab_path, fstab) = read_fstab(host, args)?;
+    let is_matching = |entry: Entry| {
         entry.is_at(&name) && device.as_ref().is_none_or(|device| *device == entry.device)
     };
-    let goes = |line: &str| Entry::parse(line).is_some_and(is_meant);
-    if args.flag("persist", false)? && fstab.lines().any(goes) {
-        steps.fstab = Some((config, file_of(fstab.lines().filter(|line| !goes(line)))));
+    let should_remove = |line: &str| Entry::parse(line).is_some_and(is_matching);
+    if args.flag("persist", false)? && fstab.lines().any(should_remove) {
+        steps.fstab =
+            Some((fstab_path, file_of(fstab.lines().filter(|line| !should_remove(line)))));
         changes["persist"] = json!("purged");
     }
     if changes == json!({}) {
@@ -157,6 +175,7 @@ fn unmounted(host: &Host, args: &Args) -> Looked {
     Found::to_be(&name, "unmounted", changes, |host| steps.take(host))
 }
 
+/// Builds the desired fstab entry from the state's arguments.
 fn wanted(host: &Host, args: &Args) -> Result<Entry, FunctionError> {
     let options = line("opts", &args.items("opts")?.join(","))?;
     let device = args
@@ -175,13 +194,14 @@ fn wanted(host: &Host, args: &Args) -> Result<Entry, FunctionError> {
     })
 }
 
-/// Its path and its text.
+/// Returns the path and the text of the fstab file that the `fstab_path` argument names.
 fn read_fstab(host: &Host, args: &Args) -> Result<(String, String), FunctionError> {
-    let config = args.filled_line("config")?.unwrap_or("/etc/fstab".into());
-    host.read_config(&config).map(|text| (config, text))
+    let fstab_path = args.filled_line("config")?.unwrap_or("/etc/fstab".into());
+    host.read_config(&fstab_path).map(|text| (fstab_path, text))
 }
 
-/// Of a server, only mounting can tell.
+/// Returns whether `device` exists, as far as that can be checked. A network source is assumed to
+/// exist, because only mounting it would show otherwise.
 fn may_exist(host: &Host, device: &str) -> Result<bool, FunctionError> {
     if active::tag(device).is_some() {
         return Ok(host.query(&host.tool("findfs").arg(device))?.retcode == 0);
@@ -189,6 +209,8 @@ fn may_exist(host: &Host, device: &str) -> Result<bool, FunctionError> {
     Ok(!active::is_path(device) || host.metadata(device)?.is_some())
 }
 
+/// Builds the `mount` command for `entry`. `more_options` is appended to its options, and must be
+/// empty or begin with a comma.
 fn mount(
     host: &Host,
     args: &Args,
@@ -215,7 +237,8 @@ fn umount(host: &Host, args: &Args, name: &str) -> Result<Program, FunctionError
     Ok(host.tool("umount").path_arg("", name, Access::ByName).runas(args.filled_line("user")?))
 }
 
-/// NFS and FUSE take new options only with a new mount.
+/// Returns the commands that apply the options of `entry` to the existing mount. NFS and FUSE
+/// accept new options only on a fresh mount, so they are unmounted first.
 fn remount(host: &Host, args: &Args, entry: &Entry) -> Result<Vec<Program>, FunctionError> {
     if matches!(entry.fstype.as_str(), "nfs" | "cvfs") || entry.fstype.starts_with("fuse") {
         return Ok(vec![umount(host, args, &entry.name)?, mount(host, args, entry, "")?]);

@@ -1,8 +1,9 @@
-//! Questions and statements for the server.
+//! Runs SQL on a MariaDB or MySQL server through its command-line client.
 //!
-//! **Invariants.** Names and values enter SQL through [`identifier`] and [`literal`] only. The
-//! client reads how to connect from a file without a name, and no option file of the host unless
-//! the state names one.
+//! Names and values must enter SQL only through [`identifier`] and [`literal`], which quote them.
+//!
+//! The client reads its connection settings from an unnamed temporary file. It reads none of the
+//! host's option files, unless the state names one.
 
 use saltern_host::host::cannot;
 use saltern_host::words::line;
@@ -11,7 +12,8 @@ use serde_json::Value;
 use std::io::Write;
 use std::os::fd::AsRawFd;
 
-/// Salt's names behind `connection_` and `mysql.`, and the client's.
+/// The connection settings, as pairs of Salt's name and the client's option. Salt's name has the
+/// prefix `connection_` as an argument, and `mysql.` as a minion setting.
 const CONNECTION: [(&str, &str); 6] = [
     ("host", "host"),
     ("port", "port"),
@@ -21,14 +23,19 @@ const CONNECTION: [(&str, &str); 6] = [
     ("db", "database"),
 ];
 
-/// In binary mode the client has no commands of its own, such as `\!`.
+/// The client's command-line options. `--binary-mode` disables the client's own commands, such as
+/// `\!`, which runs a shell command.
 const OPTIONS: &str = "--batch --raw --skip-column-names --binary-mode --skip-force \
                        --default-character-set=utf8mb4 --connect-timeout=30";
 
-/// The text of an option file.
+/// The settings for connecting to a MySQL server, held as the text of an option file.
 pub(super) struct Client(String);
 
 impl Client {
+    /// Builds the connection settings from the state's `connection_*` arguments. The minion's
+    /// `mysql.*` settings fill in the rest, unless `connection_default_file` is given.
+    ///
+    /// Fails if a setting is malformed or the option file cannot be read.
     pub(super) fn new(host: &Host, args: &Args) -> Result<Self, FunctionError> {
         let setting = |name: &str| -> Result<Option<String>, FunctionError> {
             let argument = format!("connection_{name}");
@@ -40,6 +47,7 @@ impl Client {
             Ok(host.tree().option(&format!("mysql.{name}"))?.as_ref().map(python::text))
         };
 
+        // Start with the given option file. The individual settings follow it, and so override it.
         let mut options = setting("default_file")?
             .map(|file| host.read_config(file))
             .transpose()?
@@ -58,13 +66,18 @@ impl Client {
         Ok(client)
     }
 
-    /// The same with another value for an option.
+    /// Returns a copy of these settings with `option` set to `value`.
+    ///
+    /// Fails if `value` is not a single line.
     pub(super) fn with(&self, option: &str, value: &str) -> Result<Self, ArgumentError> {
         let quoted = line(option, value)?.replace('\\', r"\\").replace('"', "\\\"");
         Ok(Self(format!("{}{option}=\"{quoted}\"\n", self.0)))
     }
 
-    /// What the server answers: a line for each row, with tabs between its columns.
+    /// Runs `sql` and returns the result as text, with one line for each row and tabs between
+    /// columns.
+    ///
+    /// Fails if the client cannot connect or the server rejects a statement.
     pub(super) fn ask(&self, host: &Host, sql: &str) -> Result<String, FunctionError> {
         let mut file = tempfile::tempfile().map_err(cannot("write to", std::env::temp_dir()))?;
         file.write_all(self.0.as_bytes()).map_err(cannot("write to", std::env::temp_dir()))?;
@@ -73,21 +86,28 @@ impl Client {
             .tool(if host.has_tool("mariadb") { "mariadb" } else { "mysql" })
             .arg(format!("--defaults-file=/proc/{}/fd/{}", std::process::id(), file.as_raw_fd()))
             .args(OPTIONS.split(' '))
-            // Some modes give quotes and backslashes another meaning.
+            // Reset `sql_mode`, because some modes change the meaning of quotes and backslashes.
             .stdin(format!("SET sql_mode = '', sql_quote_show_create = 1;\n{sql};\n"));
 
-        // Not as the state's `runas`: the file is the minion's.
-        let ran = host.wait(process::run(&host.context, &program))?;
+        // Run as the minion's user, not as the state's `runas`, because only the minion can read
+        // the option file.
+        let output = host.wait(process::run(&host.context, &program))?;
 
-        // The client repeats a statement that fails, and the server the place of a mistake: either
-        // may hold a password.
-        let error =
-            ran.stderr.lines().rfind(|line| line.starts_with("ERROR ")).unwrap_or(&ran.stderr);
+        // Keep only the error line, up to its quotation of the SQL. The client repeats a failed
+        // statement and the server quotes a part of it, and either may contain a password.
+        let error = output
+            .stderr
+            .lines()
+            .rfind(|line| line.starts_with("ERROR "))
+            .unwrap_or(&output.stderr);
         let stderr = error.split(" near '").next().unwrap_or_default().to_owned();
-        Ran { stderr, ..ran }.checked()
+        Ran { stderr, ..output }.checked()
     }
 
-    /// The one row of `SELECT JSON_OBJECT(…)`, if there is one.
+    /// Runs a `SELECT JSON_OBJECT(…)` query and parses its first row. Returns `None` if there are
+    /// no rows.
+    ///
+    /// Fails if the query fails or the row is not JSON.
     pub(super) fn row(&self, host: &Host, sql: &str) -> Result<Option<Value>, FunctionError> {
         self.ask(host, sql)?
             .lines()
@@ -97,16 +117,19 @@ impl Client {
             .map_err(cannot("understand", "mysql"))
     }
 
-    /// [`Found::to_be`], with `sql` as the act.
+    /// Returns a pending change that runs `sql` when it is applied. `subject` and `verb` form the
+    /// state's comment, as in [`Found::to_be`].
     pub(super) fn change(self, subject: &str, verb: &str, changes: Value, sql: String) -> Looked {
         Found::to_be(subject, verb, changes, move |host| self.ask(host, &sql).map(drop))
     }
 }
 
+/// Quotes `name` as a MySQL identifier.
 pub(super) fn identifier(name: &str) -> String {
     format!("`{}`", name.replace('`', "``"))
 }
 
+/// Quotes `text` as a MySQL string literal.
 pub(super) fn literal(text: &str) -> String {
     format!("'{}'", text.replace('\\', r"\\").replace('\'', "''"))
 }

@@ -1,24 +1,27 @@
-//! `mysql_database.*`.
+//! The `mysql_database.*` states.
 
 use super::client::{Client, identifier, literal};
 use saltern_host::words::line;
 use saltern_host::{Args, Found, FunctionError, Host, Looked, python};
 use serde_json::{Value, json};
 
+/// Checks the `mysql_database.present` state. The change creates the database, or alters its
+/// character set and collation.
 pub(super) fn present(host: &Host, args: &Args) -> Looked {
     let name = line("name", &args.required_text("name")?)?;
     let client = Client::new(host, args)?;
     let subject = format!("Database {name}");
     let row = find(host, &client, &name)?.unwrap_or_default();
 
-    let plain = |name: &str| name.to_lowercase().replace("utf8mb3", "utf8");
+    // Build the clause that `CREATE` and `ALTER` share. `utf8mb3` is another name for `utf8`.
+    let normalize = |name: &str| name.to_lowercase().replace("utf8mb3", "utf8");
     let mut changes = json!({});
     let mut sql = format!("DATABASE {}", identifier(&name));
-    for (argument, words) in [("character_set", "CHARACTER SET"), ("collate", "COLLATE")] {
-        let Some(wanted) = args.filled_line(argument)? else { continue };
-        sql += &format!(" {words} {}", literal(&wanted));
-        if plain(&wanted) != plain(&python::text(&row[argument])) {
-            changes[argument] = json!({"before": row[argument], "now": wanted});
+    for (argument, keyword) in [("character_set", "CHARACTER SET"), ("collate", "COLLATE")] {
+        let Some(desired) = args.filled_line(argument)? else { continue };
+        sql += &format!(" {keyword} {}", literal(&desired));
+        if normalize(&desired) != normalize(&python::text(&row[argument])) {
+            changes[argument] = json!({"before": row[argument], "now": desired});
         }
     }
 
@@ -38,6 +41,7 @@ pub(super) fn present(host: &Host, args: &Args) -> Looked {
     client.change(&subject, "updated", changes, format!("ALTER {sql}"))
 }
 
+/// Checks the `mysql_database.absent` state. The system database `mysql` is never dropped.
 pub(super) fn absent(host: &Host, args: &Args) -> Looked {
     let name = line("name", &args.required_text("name")?)?;
     let client = Client::new(host, args)?;
@@ -59,6 +63,7 @@ pub(super) fn absent(host: &Host, args: &Args) -> Looked {
     client.change(&format!("Database {name}"), "removed", json!({name: "Absent"}), sql)
 }
 
+/// Returns the character set and collation of the database `name`, or `None` if it does not exist.
 fn find(host: &Host, client: &Client, name: &str) -> Result<Option<Value>, FunctionError> {
     let columns = "JSON_OBJECT('character_set', default_character_set_name, 'collate', \
                    default_collation_name)";

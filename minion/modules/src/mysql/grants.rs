@@ -1,7 +1,7 @@
-//! `mysql_grants.*`: the privileges of a user on exactly one of `*.*`, `database.*` and
-//! `database.table`.
+//! The `mysql_grants.*` states. Each manages the privileges of one user at exactly one level:
+//! `*.*`, `database.*` or `database.table`.
 //!
-//! **Invariant.** A grant never creates its user, who would have no password.
+//! Granting never creates a missing user, because that user would have no password.
 
 use super::client::{Client, identifier, literal};
 use super::user::Account;
@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 const ALL: &str = "ALL PRIVILEGES";
 const GRANT_OPTION: &str = "GRANT OPTION";
 
-/// Other names of privileges, and the ones that every server takes.
+/// Alternative names of privileges, each with the name that every server accepts.
 const SYNONYMS: [(&str, &str); 4] = [
     ("ALL", ALL),
     ("BINLOG MONITOR", "REPLICATION CLIENT"),
@@ -21,18 +21,25 @@ const SYNONYMS: [(&str, &str); 4] = [
     ("REPLICA MONITOR", "SLAVE MONITOR"),
 ];
 
-/// Privileges as SQL, with one for each column: ``SELECT (`id`)``.
+/// A set of privileges in SQL syntax. A column privilege has one element for each column, such as
+/// ``SELECT (`id`)``.
 type Privileges = BTreeSet<String>;
 
+/// The privileges that a `mysql_grants` state names, with the account and the object that they
+/// apply to.
 struct Grant {
     client: Client,
     account: Account,
-    /// As `SHOW GRANTS` writes it.
+    /// The database and table, quoted as `SHOW GRANTS` prints them.
     object: String,
+    /// The privileges that the state lists.
     named: Privileges,
+    /// A description of the grant for the state's comment.
     subject: String,
 }
 
+/// Checks the `mysql_grants.present` state. The change grants the missing privileges and sets the
+/// account's TLS requirements.
 pub(super) fn present(host: &Host, args: &Args) -> Looked {
     let grant = Grant::read(host, args)?;
     let Some(user) = grant.account.find(host, &grant.client)? else {
@@ -41,16 +48,18 @@ pub(super) fn present(host: &Host, args: &Args) -> Looked {
 
     let held = grant.held(host)?;
     let tls = required_tls(args, &user)?;
-    let mut sql =
+    let mut statements =
         Vec::from_iter(tls.map(|tls| format!("ALTER USER {} REQUIRE {tls}", grant.account.sql())));
+
+    // With `revoke_first`, also revoke the privileges that the state does not list.
     if !grant.named.iter().all(|privilege| covers(&held, privilege)) {
         if args.flag("revoke_first", false)? {
-            sql.extend(grant.statements("REVOKE", "FROM", held.difference(&grant.named)));
+            statements.extend(grant.statements("REVOKE", "FROM", held.difference(&grant.named)));
         }
-        sql.extend(grant.statements("GRANT", "TO", grant.named.iter()));
+        statements.extend(grant.statements("GRANT", "TO", grant.named.iter()));
     }
 
-    if sql.is_empty() {
+    if statements.is_empty() {
         return Found::as_wanted(format!("{} is already present", grant.subject));
     }
 
@@ -58,25 +67,25 @@ pub(super) fn present(host: &Host, args: &Args) -> Looked {
         &grant.subject,
         "added",
         json!({args.required_text("name")?: "Present"}),
-        sql.join(";\n"),
+        statements.join(";\n"),
     )
 }
 
+/// Checks the `mysql_grants.absent` state. The change revokes the listed privileges that the
+/// account has.
 pub(super) fn absent(host: &Host, args: &Args) -> Looked {
     let grant = Grant::read(host, args)?;
-    let held = grant
-        .account
-        .find(host, &grant.client)?
-        .map(|_| grant.held(host))
-        .transpose()?
-        .unwrap_or_default();
-    let sql = grant.statements(
+    let held = match grant.account.find(host, &grant.client)? {
+        Some(_) => grant.held(host)?,
+        None => Privileges::new(),
+    };
+    let statements = grant.statements(
         "REVOKE",
         "FROM",
         grant.named.iter().filter(|privilege| covers(&held, privilege)),
     );
 
-    if sql.is_empty() {
+    if statements.is_empty() {
         return Found::as_wanted(format!(
             "{} is not present, so it cannot be revoked",
             grant.subject
@@ -87,36 +96,44 @@ pub(super) fn absent(host: &Host, args: &Args) -> Looked {
         &grant.subject,
         "revoked",
         json!({args.required_text("name")?: "Absent"}),
-        sql.join(";\n"),
+        statements.join(";\n"),
     )
 }
 
 impl Grant {
+    /// Reads the grant from the state's arguments.
     fn read(host: &Host, args: &Args) -> Result<Self, FunctionError> {
         let grant = args.required_text("grant")?;
         let database = line("database", &args.required_text("database")?)?;
         let account = Account::read(args, "user")?;
         let mut named = privileges(&grant)?;
-        named.extend(args.flag("grant_option", false)?.then(|| GRANT_OPTION.into()));
+        if args.flag("grant_option", false)? {
+            named.insert(GRANT_OPTION.into());
+        }
         let subject = format!("Grant {grant} on {database} to {account}");
         let object = object(&database, args.flag("escape", true)?)?;
         Ok(Self { client: Client::new(host, args)?, account, object, named, subject })
     }
 
+    /// Queries the privileges that the account currently has on this object. Privileges that are
+    /// granted to `PUBLIC` do not count.
     fn held(&self, host: &Host) -> Result<Privileges, FunctionError> {
-        let on = format!(" ON {} TO ", self.object);
+        let separator = format!(" ON {} TO ", self.object);
         let mut held = Privileges::new();
-        let shown = self.client.ask(host, &format!("SHOW GRANTS FOR {}", self.account.sql()))?;
+        let output = self.client.ask(host, &format!("SHOW GRANTS FOR {}", self.account.sql()))?;
         for (list, rest) in
-            shown.lines().filter_map(|line| line.strip_prefix("GRANT ")?.split_once(&on))
+            output.lines().filter_map(|line| line.strip_prefix("GRANT ")?.split_once(&separator))
         {
             if !rest.starts_with("PUBLIC") {
                 held.extend(privileges(list)?);
-                held.extend(rest.contains(" WITH GRANT OPTION").then(|| GRANT_OPTION.into()));
+                if rest.contains(" WITH GRANT OPTION") {
+                    held.insert(GRANT_OPTION.into());
+                }
             }
         }
 
-        // MySQL 8 spells out all privileges on `*.*`.
+        // On `*.*`, MySQL 8 lists every privilege instead of `ALL PRIVILEGES`. Add `ALL PRIVILEGES`
+        // if the account has every privilege that the server supports.
         if self.named.contains(ALL) && held.contains("SUPER") {
             let known = self.client.ask(host, "SHOW PRIVILEGES")?.to_uppercase();
             let mut known = known.lines().filter_map(|row| row.split('\t').next());
@@ -130,11 +147,14 @@ impl Grant {
         Ok(held)
     }
 
-    /// `ALL PRIVILEGES` cannot stand in a list.
+    /// Builds the statements that grant or revoke `privileges`. `verb` and `preposition` are either
+    /// `GRANT` and `TO`, or `REVOKE` and `FROM`.
+    ///
+    /// `ALL PRIVILEGES` gets its own statement, because SQL does not allow it in a list.
     fn statements<'a>(
         &self,
         verb: &str,
-        to: &str,
+        preposition: &str,
         privileges: impl Iterator<Item = &'a String>,
     ) -> Vec<String> {
         let (all, others): (Vec<&str>, Vec<&str>) =
@@ -142,26 +162,38 @@ impl Grant {
         let lists = [all, others].into_iter().filter(|list| !list.is_empty());
         lists
             .map(|list| {
-                format!("{verb} {} ON {} {to} {}", list.join(", "), self.object, self.account.sql())
+                format!(
+                    "{verb} {} ON {} {preposition} {}",
+                    list.join(", "),
+                    self.object,
+                    self.account.sql()
+                )
             })
             .collect()
     }
 }
 
+/// Returns whether the privileges in `held` include `privilege`. `ALL PRIVILEGES` includes
+/// everything except `GRANT OPTION`.
 fn covers(held: &Privileges, privilege: &str) -> bool {
     held.contains(privilege) || privilege != GRANT_OPTION && held.contains(ALL)
 }
 
-/// Reads `select (id, name), insert`. `USAGE` is no privilege at all.
+/// Parses a list of privileges such as `select (id, name), insert` into canonical names. `USAGE` is
+/// dropped, because it means no privilege.
+///
+/// Fails if a name has unexpected characters or contains the keyword `ON`.
 fn privileges(list: &str) -> Result<Privileges, ArgumentError> {
     let mut privileges = Privileges::new();
+
+    // Split at commas, except inside a parenthesized list of columns.
     let mut in_columns = false;
-    let separates = |letter| {
-        in_columns = letter == '(' || in_columns && letter != ')';
-        letter == ',' && !in_columns
+    let is_separator = |character| {
+        in_columns = character == '(' || in_columns && character != ')';
+        character == ',' && !in_columns
     };
 
-    for item in list.split(separates) {
+    for item in list.split(is_separator) {
         let (name, columns) = item.split_once('(').unwrap_or((item, ""));
         let name = word(
             "a privilege",
@@ -177,6 +209,7 @@ fn privileges(list: &str) -> Result<Privileges, ArgumentError> {
             .find(|(synonym, _)| *synonym == name)
             .map_or(name.as_str(), |(_, name)| name);
 
+        // Add one element for each column, or a single one if there is no list of columns.
         for column in columns
             .split(',')
             .map(|column| column.trim().trim_matches([' ', '`', ')']).to_lowercase())
@@ -193,8 +226,11 @@ fn privileges(list: &str) -> Result<Privileges, ArgumentError> {
     Ok(privileges)
 }
 
-/// In `database.*` an underscore stands for any character, unless it is escaped. Without `escape`
-/// the state has done the quoting.
+/// Quotes the `database.table` in `given` as `SHOW GRANTS` prints it.
+///
+/// If `escapes` is true, underscores in the database of `database.*` are escaped, because they
+/// would match any character. Otherwise, the state has quoted the names itself, and may prefix them
+/// with a routine type such as `PROCEDURE`.
 fn object(given: &str, escapes: bool) -> Result<String, ArgumentError> {
     let (database, table) = given
         .rsplit_once('.')
@@ -218,15 +254,16 @@ fn object(given: &str, escapes: bool) -> Result<String, ArgumentError> {
     Ok(format!("{kind}{}.{}", quoted(&database), quoted(table)))
 }
 
-/// What `ssl_option` asks for as SQL, unless `user` has it.
+/// Returns the body of the `REQUIRE` clause for the `ssl_option` argument, or `None` if the account
+/// already has those requirements. `user` is the account's row from the server.
 fn required_tls(args: &Args, user: &Value) -> Result<Option<String>, ArgumentError> {
     let mut clauses = Vec::new();
-    let mut holds = true;
+    let mut is_satisfied = true;
     for (name, value) in
         args.mapping("ssl_option")?.iter().filter(|(_, value)| python::is_true(value))
     {
         let name = name.to_uppercase();
-        let (clause, has) = match name.as_str() {
+        let (clause, is_met) = match name.as_str() {
             "SSL" => (name, user["tls"] != ""),
             "X509" => (name, user["tls"] == "X509"),
             "CIPHER" | "ISSUER" | "SUBJECT" => {
@@ -240,8 +277,8 @@ fn required_tls(args: &Args, user: &Value) -> Result<Option<String>, ArgumentErr
         };
 
         clauses.push(clause);
-        holds &= has;
+        is_satisfied &= is_met;
     }
 
-    Ok((!holds).then(|| clauses.join(" AND ")))
+    Ok((!is_satisfied).then(|| clauses.join(" AND ")))
 }

@@ -1,5 +1,5 @@
-//! The states `mysql_*`: databases, users and grants of MariaDB and MySQL, through their client
-//! program.
+//! The `mysql_database`, `mysql_user` and `mysql_grants` states. They manage MariaDB and MySQL
+//! through the command-line client.
 
 mod client;
 mod database;
@@ -9,7 +9,7 @@ mod user;
 use crate::server_state;
 use saltern_host::{State, parameters};
 
-/// The states of this module.
+/// The MySQL states.
 pub const STATES: &[State] = &[
     server_state!(
         "mysql_database.absent",

@@ -1,4 +1,4 @@
-//! `mysql_user.*`.
+//! The `mysql_user.*` states.
 
 use super::client::{Client, identifier, literal};
 use saltern_host::words::line;
@@ -6,26 +6,35 @@ use saltern_host::{Args, ArgumentError, Found, FunctionError, Host, Looked};
 use serde_json::{Value, json};
 use sha1::{Digest, Sha1};
 
-/// The plugin whose hash has no salt, and can be made and compared here.
+/// The authentication plugin whose password hash is unsalted, so that this module can compute and
+/// compare it.
 const NATIVE: &str = "mysql_native_password";
 
-/// A user, and the hosts that it comes from.
+/// A MySQL account: a user name and the host pattern that the user connects from.
 pub(super) struct Account {
     user: String,
     host: String,
 }
 
 impl Account {
+    /// Reads the user name from the argument called `argument`, and the host from `host`, which
+    /// defaults to `localhost`.
+    ///
+    /// Fails if the name is missing, or if either value is not a single line.
     pub(super) fn read(args: &Args, argument: &str) -> Result<Self, ArgumentError> {
         let host = args.line("host")?.unwrap_or("localhost".into()).to_lowercase();
         Ok(Self { user: line(argument, &args.required_text(argument)?)?, host })
     }
 
+    /// Returns the account in SQL syntax, as `'user'@'host'`.
     pub(super) fn sql(&self) -> String {
         format!("{}@{}", literal(&self.user), literal(&self.host))
     }
 
-    /// How it logs in, and what it has to show of TLS.
+    /// Queries the account's authentication plugin, password hash and TLS requirements. Returns
+    /// `None` if the account does not exist.
+    ///
+    /// Fails if the query fails.
     pub(super) fn find(
         &self,
         host: &Host,
@@ -49,13 +58,16 @@ impl std::fmt::Display for Account {
     }
 }
 
+/// The secret with which a MySQL account should authenticate.
 enum Credential {
-    /// What the server stores; empty for no password.
+    /// The hash as the server stores it. Empty for an account without a password.
     Hash(String),
-    /// A password that the server hashes with a salt.
+    /// A plain password, which the server hashes with a salt.
     Password(String),
 }
 
+/// Checks the `mysql_user.present` state. The change creates the account, or updates its
+/// authentication plugin and password.
 pub(super) fn present(host: &Host, args: &Args) -> Looked {
     let account = Account::read(args, "name")?;
     let client = Client::new(host, args)?;
@@ -77,7 +89,8 @@ pub(super) fn present(host: &Host, args: &Args) -> Looked {
         );
     };
 
-    let holds = match &credential {
+    // A salted hash cannot be compared, so test such a password by logging in with it.
+    let is_in_sync = match &credential {
         _ if row["plugin"] != plugin => false,
         Credential::Hash(hash) => row["hash"] == hex::encode_upper(hash),
         Credential::Password(password) => {
@@ -89,7 +102,7 @@ pub(super) fn present(host: &Host, args: &Args) -> Looked {
         }
     };
 
-    if holds {
+    if is_in_sync {
         return Found::as_wanted(format!("{subject} is already present"));
     }
 
@@ -101,7 +114,10 @@ pub(super) fn present(host: &Host, args: &Args) -> Looked {
     )
 }
 
-/// The plugin, and what it is given. As in Salt, `auth_plugin` is for MySQL only.
+/// Returns the authentication plugin and the credential that the state's arguments request. As in
+/// Salt, `auth_plugin` is ignored on MariaDB.
+///
+/// Fails if no way to authenticate is given and `allow_passwordless` is not set.
 fn wanted(
     host: &Host,
     args: &Args,
@@ -121,6 +137,7 @@ fn wanted(
         _ => NATIVE.into(),
     };
 
+    // The hash of the native plugin is SHA-1 applied twice.
     let credential = match (args.filled_line("password")?, args.filled_line("password_hash")?) {
         (Some(password), _) if plugin != NATIVE => Credential::Password(password),
         (Some(password), _) => Credential::Hash(format!(
@@ -140,6 +157,7 @@ fn wanted(
     Ok((plugin, credential))
 }
 
+/// Checks the `mysql_user.absent` state.
 pub(super) fn absent(host: &Host, args: &Args) -> Looked {
     let account = Account::read(args, "name")?;
     let client = Client::new(host, args)?;

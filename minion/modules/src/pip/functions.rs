@@ -1,7 +1,7 @@
-//! The execution functions `pip.*`.
+//! The `pip.*` execution functions.
 //!
-//! **Invariant.** A function that only reads runs an environment's code as the user that could have
-//! put it there: the right to call `pip.list` is no way to root.
+//! Even a read-only function runs code from the Python environment. It runs that code as the user
+//! who could have put it there, so that permission to call `pip.list` cannot be used to gain root.
 
 use super::requirements::{self, Request, specifiers};
 use super::{Pip, packages, parse, version_of};
@@ -42,6 +42,10 @@ pub(crate) const FUNCTIONS: &[Function] = &[
     }),
 ];
 
+/// Returns a pip runner for a read-only function.
+///
+/// If the minion is root and another user owns part of the path to `bin_env`, pip runs as that
+/// user. Fails if more than one user other than root could put code there.
 fn reader(host: &Host, args: &Args) -> Result<Pip, FunctionError> {
     let pip = Pip::of(host, args)?;
     let Some(bin_env) = args
@@ -62,19 +66,27 @@ fn reader(host: &Host, args: &Args) -> Result<Pip, FunctionError> {
         ))
     };
 
+    // Examine the executable and all its parent directories, both as given and with links resolved.
+    // Collect the owners other than root, and look for parts that are writable by everyone, or by
+    // the group if root owns them.
     let mut owners = BTreeSet::new();
-    let mut is_open = false;
+    let mut is_shared = false;
     for part in program.ancestors().chain(host.resolve(&program).ancestors()) {
-        let found =
+        let metadata =
             host.symlink_metadata(part)?.filter(|_| part.is_absolute()).ok_or_else(missing)?;
-        let is_guarded =
-            found.is_symlink() || (found.mode() & 0o1000 != 0 && !part.starts_with(&bin_env));
-        is_open |= !is_guarded
-            && (found.mode() & 0o002 != 0 || (found.uid() == 0 && found.mode() & 0o020 != 0));
-        owners.extend(Some(found.uid()).filter(|uid| *uid != 0));
+        // The mode of a link is meaningless, and a sticky directory above the environment
+        // (such as /tmp) does not let others replace its entries.
+        let is_protected =
+            metadata.is_symlink() || (metadata.mode() & 0o1000 != 0 && !part.starts_with(&bin_env));
+        is_shared |= !is_protected
+            && (metadata.mode() & 0o002 != 0
+                || (metadata.uid() == 0 && metadata.mode() & 0o020 != 0));
+        if metadata.uid() != 0 {
+            owners.insert(metadata.uid());
+        }
     }
 
-    if is_open || owners.len() > 1 {
+    if is_shared || owners.len() > 1 {
         return Err(FunctionError::Failed(format!(
             "More than one user can put code into {bin_env}: ask its pip by cmd.run"
         )));
@@ -86,6 +98,7 @@ fn reader(host: &Host, args: &Args) -> Result<Pip, FunctionError> {
     })
 }
 
+/// Implements `pip.list`, which returns the installed packages whose names begin with `prefix`.
 fn list(host: &Host, args: &Args) -> Outcomes {
     let mut installed = reader(host, args)?.installed(host)?;
     let prefix = args.text("prefix")?.unwrap_or_default();
@@ -99,6 +112,10 @@ fn install(host: &HostMut, args: &Args) -> Outcomes {
     host.run(&install).map(returned)
 }
 
+/// Runs `pip uninstall` for `names` and for the packages in the `requirements` files.
+///
+/// Fails if an argument is malformed or pip cannot be started. The caller must check pip's exit
+/// code.
 pub(super) fn uninstall(
     host: &HostMut,
     names: &[String],
@@ -116,6 +133,7 @@ pub(super) fn uninstall(
     )
 }
 
-fn returned(ran: Ran) -> Returned {
-    Returned { value: ran.to_value(), retcode: ran.retcode }
+/// Returns pip's output as the function's return, with pip's exit code as the retcode.
+fn returned(output: Ran) -> Returned {
+    Returned { value: output.to_value(), retcode: output.retcode }
 }

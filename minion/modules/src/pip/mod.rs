@@ -1,11 +1,14 @@
-//! `pip.*` and `virtualenv.*`: Python packages, and the environments that hold them.
+//! The `pip.*` and `virtualenv.*` functions and states, which manage Python packages and virtual
+//! environments.
 //!
-//! pip itself judges versions, markers and requirements files: a look asks it what it would install
-//! (`--dry-run`, pip 22.2 and newer), unless the list of installed packages answers already.
-//! Changes are the difference of that list before and after.
+//! This module leaves the evaluation of versions, markers and requirements files to pip. Unless the
+//! list of installed packages is enough to decide, a check runs `pip install --dry-run` to learn
+//! what would be installed. The reported changes are the difference between the installed packages
+//! before and after.
 //!
-//! **Caveats.** For a dry run pip may download a source package and run its build script. With an
-//! older pip the state *may run*.
+//! During a dry run, pip may download a source package and run its build script. `--dry-run` needs
+//! pip 22.2 or newer. With an older pip, the check can only report that the state may change
+//! something.
 
 mod functions;
 pub(crate) mod requirements;
@@ -20,34 +23,40 @@ use crate::{Access, Args, ArgumentError, FunctionError, Host, Program};
 use saltern_wire::Value;
 use std::collections::BTreeMap;
 
-/// Versions by the name of their package.
+/// Python package versions by package name.
 type Packages = BTreeMap<String, String>;
 
-/// Parameters that reach pip as variables, because a URL may hold a password.
+/// The parameters that are passed to pip in environment variables, with the names of those
+/// variables. They are URLs that may contain a password, so they must stay off the command line.
 const VARIABLES: [(&str, &str); 3] = [
     ("index_url", "PIP_INDEX_URL"),
     ("extra_index_url", "PIP_EXTRA_INDEX_URL"),
     ("proxy", "PIP_PROXY"),
 ];
 
-/// Parameters that may name a local file or directory.
+/// The parameters that may name a local file or directory, separated by spaces.
 const PATHS: &str = "cache_dir cert download_cache editable find_links log pip_cache_dir \
                      pip_download_cache source target";
 
-/// The pip of one Python environment.
+/// A runner of pip commands for one Python environment.
 #[derive(Clone)]
 struct Pip {
+    /// The base command, without a subcommand.
     program: Program,
-    /// The directory that it installs into, instead of the environment.
+    /// The directory to install into instead of the environment (`--target`).
     target: Option<String>,
 }
 
 impl Pip {
-    /// `bin_env` is a virtual environment, a pip or a Python; without it, the host's `python3`.
+    /// Creates a pip runner with the environment, user and working directory in `args`.
+    ///
+    /// `bin_env` is the path of a virtual environment, a pip executable or a Python executable.
+    /// Without it, the host's `python3` is used. Fails if it is none of these.
     fn new(host: &Host, bin_env: Option<String>, args: &Args) -> Result<Self, FunctionError> {
         let mut program = match bin_env {
             None => host.tool("python3 -m pip"),
             Some(path) => {
+                // Recognize an executable by its name without the version, as in `pip3.11`.
                 let file =
                     path.rsplit('/').next().filter(|_| !host.is_dir(&path)).unwrap_or_default();
                 match file.trim_end_matches(|c: char| c.is_ascii_digit() || ".-".contains(c)) {
@@ -74,6 +83,7 @@ impl Pip {
             program = program.env(name, value);
         }
 
+        // Declare the local paths, so that they are checked for unsafe links.
         for name in PATHS.split_whitespace() {
             program = program.uses(args.texts(name)?, Access::ByName);
         }
@@ -93,15 +103,17 @@ impl Pip {
         })
     }
 
-    /// The one that `bin_env` or `pip_bin` names.
+    /// Creates a pip runner for the environment in the `bin_env` or `pip_bin` argument.
     fn of(host: &Host, args: &Args) -> Result<Self, FunctionError> {
         Self::new(host, args.filled_line("bin_env")?.or(args.filled_line("pip_bin")?), args)
     }
 
+    /// Builds a pip command from `words`, which are separated by spaces.
     fn command(&self, words: &str) -> Program {
         self.program.clone().args(words.split(' '))
     }
 
+    /// Returns the installed packages, from `pip list`.
     fn installed(&self, host: &Host) -> Result<Packages, FunctionError> {
         let list = self
             .command("list --format=json")
@@ -110,11 +122,13 @@ impl Pip {
     }
 }
 
+/// Parses pip's JSON output.
 fn parse(output: &str) -> Result<Value, FunctionError> {
     serde_json::from_str(output).map_err(cannot("read the answer of", "pip"))
 }
 
-/// Of each item of a list, the texts at two JSON pointers.
+/// Collects the packages in the JSON array `list`. `name` and `version` are JSON pointers to those
+/// fields in each item.
 fn packages(list: &Value, name: &str, version: &str) -> Packages {
     let text = |item: &Value, pointer| Some(item.pointer(pointer)?.as_str()?.to_owned());
     list.as_array()
@@ -124,17 +138,18 @@ fn packages(list: &Value, name: &str, version: &str) -> Packages {
         .collect()
 }
 
-/// The version of a package, whose name is compared as PEP 503 says.
+/// Returns the version of the package `name`. Names are compared ignoring case and the choice of
+/// `-`, `_` or `.`, following PEP 503.
 fn version_of<'a>(packages: &'a Packages, name: &str) -> Option<&'a str> {
-    let normal = |name: &str| name.trim().to_lowercase().replace(['_', '.'], "-");
+    let normalize = |name: &str| name.trim().to_lowercase().replace(['_', '.'], "-");
     packages
         .iter()
-        .find(|(known, _)| normal(known) == normal(name))
+        .find(|(known, _)| normalize(known) == normalize(name))
         .map(|(_, version)| version.as_str())
 }
 
-/// `name==version` of what `packages` has and `other` has not.
+/// Returns `name==version` for each of `packages` that `other` lacks or has in a different version.
 fn beyond(packages: &Packages, other: &Packages) -> Vec<String> {
-    let own = packages.iter().filter(|(name, version)| other.get(*name) != Some(version));
-    own.map(|(name, version)| format!("{name}=={version}")).collect()
+    let differing = packages.iter().filter(|(name, version)| other.get(*name) != Some(version));
+    differing.map(|(name, version)| format!("{name}=={version}")).collect()
 }

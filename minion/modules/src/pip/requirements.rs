@@ -1,4 +1,5 @@
-//! What a call asks pip to install, and whether that would change anything.
+//! Builds a `pip install` command from the arguments of a state or function, and predicts whether
+//! it would change anything.
 
 use super::{Packages, Pip, beyond, packages, parse, version_of};
 use crate::host::cannot;
@@ -9,11 +10,12 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use tempfile::TempDir;
 
-/// Parameters for options that no maintained pip has.
+/// Salt's parameters for options that no maintained version of pip has, separated by spaces.
 const DROPPED: &str = "mirrors build download pip_download no_install no_download \
                        allow_all_external allow_external allow_unverified process_dependency_links \
                        repo";
 
+/// The boolean parameters, each with the pip option that it enables.
 const SWITCHES: &[(&str, &str)] = &[
     ("no_index", "--no-index"),
     ("no_deps", "--no-deps"),
@@ -23,7 +25,7 @@ const SWITCHES: &[(&str, &str)] = &[
     ("pip_no_cache_dir", "--no-cache-dir"),
 ];
 
-/// Switches with which pip may replace what is installed.
+/// The boolean parameters that let pip replace installed packages, each with its pip option.
 const REPLACING: &[(&str, &str)] = &[
     ("upgrade", "--upgrade"),
     ("pip_upgrade", "--upgrade"),
@@ -32,6 +34,7 @@ const REPLACING: &[(&str, &str)] = &[
     ("pip_ignore_installed", "--ignore-installed"),
 ];
 
+/// The parameters that have a value, each with its pip option.
 const OPTIONS: &[(&str, &str)] = &[
     ("timeout", "--timeout"),
     ("find_links", "--find-links"),
@@ -50,27 +53,34 @@ const OPTIONS: &[(&str, &str)] = &[
     ("pip_download_cache", "--cache-dir"),
 ];
 
-/// Files that one requirements file may draw in; a circle ends here.
+/// The maximum number of files to copy for one requirements file and its includes. The limit also
+/// ends a cycle of includes.
 const INCLUDES_MAX: usize = 100;
 
-/// One `pip install`.
+/// A planned `pip install` command.
 pub(super) struct Request {
     pip: Pip,
+    /// The packages to install, such as `django>=4`.
     specifiers: Vec<String>,
+    /// The pip options, except those for requirements files and the log.
     options: Vec<String>,
     args: Args,
 }
 
 impl Request {
+    /// Translates `args` into the options for installing `specifiers` with `pip`.
+    ///
+    /// Fails if an argument is malformed, or if it needs an option that pip has removed.
     pub(super) fn new(
         pip: Pip,
         specifiers: Vec<String>,
         args: &Args,
     ) -> Result<Self, ArgumentError> {
-        DROPPED
-            .split(' ')
-            .filter(|name| args.filled(name).is_some())
-            .try_for_each(|name| args.refuse(name, "pip has dropped that option"))?;
+        for name in DROPPED.split(' ') {
+            if args.filled(name).is_some() {
+                args.refuse(name, "pip has dropped that option")?;
+            }
+        }
 
         let mut options = args.options(OPTIONS)?;
         options.extend(
@@ -80,6 +90,7 @@ impl Request {
                 .map(Into::into),
         );
 
+        // An item of `extra_args` is a single argument, or a map from options to their values.
         let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), Into::into);
         for extra in args.list("extra_args") {
             match extra.as_object() {
@@ -92,7 +103,10 @@ impl Request {
         Ok(Self { pip, specifiers, options, args: args.clone() })
     }
 
-    /// What was asked for, for people.
+    /// Returns everything that was requested, for display: specifiers, requirements files and
+    /// editable packages.
+    ///
+    /// Fails if one of those arguments is malformed.
     pub(super) fn names(&self) -> Result<Vec<String>, ArgumentError> {
         Ok([
             self.specifiers.clone(),
@@ -102,17 +116,24 @@ impl Request {
         .concat())
     }
 
-    /// What installing would bring; `None` if only installing can tell.
+    /// Predicts the packages that pip would install. The list is empty if nothing would change.
+    /// Returns `None` if that cannot be known without installing.
+    ///
+    /// Fails if an argument is malformed, a requirements file cannot be fetched, or pip's report
+    /// cannot be parsed.
     pub(super) fn foresee(&self, host: &Host) -> Result<Option<Vec<String>>, FunctionError> {
         let names = self.names()?;
 
-        // An earlier state may still bring pip, the environment or the user.
+        // An earlier state may still provide pip, the environment or the user. Until then, assume
+        // that everything will be installed.
         let Ok(installed) = self.pip.installed(host) else { return Ok(Some(names)) };
         let is_met = |specifier: &String| match specifier.split_once("==") {
             Some((name, version)) => version_of(&installed, name) == Some(version.trim()),
             None => version_of(&installed, specifier).is_some(),
         };
 
+        // Skip the dry run if only plain names or exact versions are requested, all of them are
+        // installed, and no option forces a replacement.
         if names == self.specifiers
             && names.iter().all(is_met)
             && (names.is_empty() || self.args.switches(REPLACING)?.is_empty())
@@ -120,11 +141,12 @@ impl Request {
             return Ok(Some(Vec::new()));
         }
 
-        // Even a dry run would check an editable package out.
+        // pip would check out an editable package even in a dry run.
         if self.args.get("editable").is_some() {
             return Ok(None);
         }
 
+        // Let pip resolve the request. This fails on versions of pip without `--dry-run`.
         let (dry_run, _files) =
             self.program(host, self.pip.command("install --dry-run --quiet --report=-"))?;
         let Ok(report) = host.output(&dry_run) else { return Ok(None) };
@@ -133,7 +155,10 @@ impl Request {
         Ok(Some(beyond(&planned, &if is_forced { Packages::new() } else { installed })))
     }
 
-    /// The command, and the directory that has to last while it runs.
+    /// Returns the `pip install` command, and the temporary directory with its requirements files.
+    /// The caller must keep the directory until the command has finished.
+    ///
+    /// Fails if a requirements file cannot be fetched.
     pub(super) fn install_command(&self, host: &Host) -> Result<(Program, TempDir), FunctionError> {
         self.program(
             host,
@@ -141,7 +166,10 @@ impl Request {
         )
     }
 
-    /// Installs, and returns what came and what went.
+    /// Runs `pip install`. Returns the added packages and the removed packages, each as
+    /// `name==version`. An upgrade appears in both lists.
+    ///
+    /// Fails if pip fails.
     pub(super) fn install(&self, host: &HostMut) -> Result<[Vec<String>; 2], FunctionError> {
         let before = self.pip.installed(host)?;
         let (install, _files) = self.install_command(host)?;
@@ -150,14 +178,21 @@ impl Request {
         Ok([beyond(&after, &before), beyond(&before, &after)])
     }
 
+    /// Appends the options, requirements files and specifiers to `command`. Also returns the
+    /// temporary directory that holds the copied requirements files.
     fn program(&self, host: &Host, command: Program) -> Result<(Program, TempDir), FunctionError> {
         let (files, dir) = files(host, &self.args)?;
         Ok((command.args(&self.options).args(files).arg("--").args(&self.specifiers), dir))
     }
 }
 
-/// A list of specifiers, or a text in which commas separate both packages and the conditions on
-/// one: `a>=1,<2,b`.
+/// Reads package specifiers from the argument `parameter`, which is a list or a comma-separated
+/// string.
+///
+/// A comma can also separate the version conditions or extras of one package, so `a>=1,<2,b` has
+/// two specifiers.
+///
+/// Fails if the argument is malformed.
 pub(super) fn specifiers(args: &Args, parameter: &str) -> Result<Vec<String>, ArgumentError> {
     let mut specifiers: Vec<String> = Vec::new();
     for item in args.items(parameter)? {
@@ -174,8 +209,13 @@ pub(super) fn specifiers(args: &Args, parameter: &str) -> Result<Vec<String>, Ar
     Ok(specifiers)
 }
 
-/// The options for `requirements`. Files of the tree are copied, with those that they name, into a
-/// directory that only `user` can read.
+/// Returns a `--requirement` option for each file in the `requirements` argument, and a temporary
+/// directory that must outlive the pip command.
+///
+/// Files from the state tree are copied into that directory, with the files that they include. Only
+/// the `user` who runs pip can read it.
+///
+/// Fails if a file cannot be fetched or written.
 pub(crate) fn files(host: &Host, args: &Args) -> Result<(Vec<String>, TempDir), FunctionError> {
     let failed = cannot("write to", std::env::temp_dir());
     let private = Permissions::from_mode(0o700);
@@ -198,41 +238,49 @@ pub(crate) fn files(host: &Host, args: &Args) -> Result<(Vec<String>, TempDir), 
     Ok((options, dir))
 }
 
-fn copy(host: &Host, first: &str, saltenv: &str, dir: &Path) -> Result<PathBuf, FunctionError> {
-    let first = beside(Path::new(""), first);
-    let mut open = vec![first.clone()];
+/// Copies the requirements file `root` from the state tree into `dir`, with all the files that it
+/// includes by a relative path. Returns the path of the copy of `root`.
+fn copy(host: &Host, root: &str, saltenv: &str, dir: &Path) -> Result<PathBuf, FunctionError> {
+    let root = beside(Path::new(""), root);
+    let mut pending = vec![root.clone()];
     for _ in 0..INCLUDES_MAX {
-        let Some(path) = open.pop() else { break };
+        let Some(path) = pending.pop() else { break };
+
+        // Copy the file to the same relative path, so that its includes still resolve.
         let content = host.fetch(&format!("salt://{}", path.display()), saltenv)?.bytes()?;
         let copy = dir.join(&path);
         let write = || {
             std::fs::create_dir_all(copy.parent().unwrap_or(dir))?;
             std::fs::write(&copy, &content)?;
-            // The agent's umask may be stricter than `user` can bear.
+            // Set the modes explicitly, because the minion's umask may lock out the user who runs
+            // pip.
             let mut inside = copy.ancestors().take_while(|path| *path != dir);
             inside
                 .try_for_each(|path| std::fs::set_permissions(path, Permissions::from_mode(0o755)))
         };
 
         write().map_err(cannot("write", &copy))?;
+
+        // Queue the files that this file includes.
         for line in String::from_utf8_lossy(&content).lines() {
-            let named = ["--requirement", "--constraint", "-r", "-c"]
+            let included = ["--requirement", "--constraint", "-r", "-c"]
                 .iter()
                 .find_map(|option| line.trim().strip_prefix(option));
-            let named =
-                named.and_then(|rest| rest.trim_start_matches('=').split_whitespace().next());
-            open.extend(
-                named
+            let included =
+                included.and_then(|rest| rest.trim_start_matches('=').split_whitespace().next());
+            pending.extend(
+                included
                     .filter(|name| !name.starts_with('/') && !name.contains("://"))
                     .map(|name| beside(&path, name)),
             );
         }
     }
 
-    Ok(dir.join(first))
+    Ok(dir.join(root))
 }
 
-/// Where `name` leads from the directory of `file`, never above the top of the tree.
+/// Resolves the relative path `name` against the directory of `file`. `..` never leads above the
+/// root of the state tree.
 fn beside(file: &Path, name: &str) -> PathBuf {
     let mut path = file.parent().unwrap_or(file).to_owned();
     for part in name.split('/') {

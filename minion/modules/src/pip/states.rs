@@ -1,4 +1,4 @@
-//! The states `pip.*`.
+//! The `pip.installed` and `pip.removed` states.
 
 use super::functions::uninstall;
 use super::requirements::{Request, specifiers};
@@ -38,48 +38,55 @@ pub(crate) const STATES: &[State] = &[
 
 const UNCHANGED: &str = "All specified packages are already installed";
 
+/// Checks the `pip.installed` state. `name` is the package only if none of `pkgs`, `requirements`
+/// and `editable` is given.
 fn installed(host: &Host, args: &Args) -> Looked {
-    let is_named =
+    let uses_name =
         ["pkgs", "requirements", "editable"].iter().all(|other| args.get(other).is_none());
     let request = Request::new(
         Pip::of(host, args)?,
-        specifiers(args, if is_named { "name" } else { "pkgs" })?,
+        specifiers(args, if uses_name { "name" } else { "pkgs" })?,
         args,
     )?;
-    let foreseen = request.foresee(host)?;
+    let predicted = request.foresee(host)?;
     let names = request.names()?;
-    let forced = if args.flag("force_reinstall", false)? {
-        foreseen.clone().unwrap_or(names.clone())
+
+    // A forced reinstall does not change any version, so report the requested packages instead.
+    let reinstalled = if args.flag("force_reinstall", false)? {
+        predicted.clone().unwrap_or(names.clone())
     } else {
         Vec::new()
     };
 
-    let act = move |host: &HostMut| {
-        let [came, _] = request.install(host)?;
-        let came = if came.is_empty() { forced } else { came };
+    let apply = move |host: &HostMut| {
+        let [added, _] = request.install(host)?;
+        let added = if added.is_empty() { reinstalled } else { added };
         Ok(StateResult::new(
-            if came.is_empty() { UNCHANGED } else { "All packages were successfully installed" },
-            changes(&came),
+            if added.is_empty() { UNCHANGED } else { "All packages were successfully installed" },
+            changes(&added),
         ))
     };
 
-    match foreseen {
-        Some(coming) if coming.is_empty() => Found::as_wanted(UNCHANGED),
-        Some(coming) => {
-            let comment = format!("Python package(s) set to be installed: {}", coming.join(", "));
-            Found::differs(StateResult::new(comment, changes(&coming)), act)
+    match predicted {
+        Some(to_install) if to_install.is_empty() => Found::as_wanted(UNCHANGED),
+        Some(to_install) => {
+            let comment =
+                format!("Python package(s) set to be installed: {}", to_install.join(", "));
+            Found::differs(StateResult::new(comment, changes(&to_install)), apply)
         }
         None => Found::unknown(
             StateResult::new(format!("pip will process {}", names.join(", ")), changes(&names)),
-            act,
+            apply,
         ),
     }
 }
 
+/// Returns the state's changes for newly installed `packages`.
 fn changes(packages: &[String]) -> Value {
     packages.iter().map(|package| (package, "Installed")).collect()
 }
 
+/// Checks the `pip.removed` state.
 fn removed(host: &Host, args: &Args) -> Looked {
     let name = args.word("name", "._-")?;
     let args = args.clone();
@@ -91,10 +98,11 @@ fn removed(host: &Host, args: &Args) -> Looked {
     Found::differs(
         StateResult::new(format!("Package {name} is set to be removed"), changes.clone()),
         move |host| {
-            let said = uninstall(host, std::slice::from_ref(&name), &args)?.checked()?;
-            // pip leaves a package outside its environment alone, and calls that a success.
+            let output = uninstall(host, std::slice::from_ref(&name), &args)?.checked()?;
+            // pip does not remove a package that is outside its environment, but still exits with
+            // 0.
             if version_of(&Pip::of(host, &args)?.installed(host)?, &name).is_some() {
-                return Ok(StateResult::unchanged(said).failed());
+                return Ok(StateResult::unchanged(output).failed());
             }
             Ok(StateResult::new("Package was successfully removed.", changes))
         },

@@ -1,5 +1,5 @@
-//! `virtualenv.managed`: made by `virtualenv` where the host has it, otherwise by Python's own
-//! `venv`.
+//! The `virtualenv.managed` state. The environment is created with `virtualenv` if the host has it,
+//! and otherwise with Python's `venv` module.
 
 use super::Pip;
 use super::requirements::{Request, specifiers};
@@ -25,6 +25,8 @@ pub(crate) const STATES: &[State] = &[State {
     watch: None,
 }];
 
+/// Checks the `virtualenv.managed` state. The change creates or clears the environment if
+/// necessary, and then installs the requested packages.
 fn managed(host: &Host, args: &Args) -> Looked {
     let name = args.required_text("name")?;
     if !name.starts_with('/') {
@@ -38,55 +40,66 @@ fn managed(host: &Host, args: &Args) -> Looked {
         args,
     )?;
 
-    // The script comes last: without it, a run was killed halfway.
+    // The `activate` script is written last. If it is missing, an earlier run was killed while it
+    // created the environment.
     let exists = host.is_file(&python) && host.is_file(format!("{name}/bin/activate"));
     let clears = exists && args.flag("clear", false)?;
     let creation = (!exists || clears).then(|| creation(host, &name, clears, args)).transpose()?;
-    let installs = !request.names()?.is_empty();
-    let foreseen = if creation.is_none() && installs {
+
+    // A new or cleared environment needs all requested packages. Otherwise, ask pip.
+    let has_packages = !request.names()?.is_empty();
+    let predicted_packages = if creation.is_none() && has_packages {
         request.foresee(host)?
     } else {
         Some(request.names()?)
     };
 
-    let (verb, done) = match (exists, clears) {
+    let (verb, comment) = match (exists, clears) {
         (false, _) => ("created", "Created new virtualenv"),
         (true, true) => ("cleared", "Cleared existing virtualenv"),
-        (true, false) if foreseen.as_ref().is_some_and(Vec::is_empty) => {
+        (true, false) if predicted_packages.as_ref().is_some_and(Vec::is_empty) => {
             return Found::as_wanted("virtualenv exists");
         }
         (true, false) => ("updated", "virtualenv exists"),
     };
 
-    let foretold = StateResult::new(
+    let predicted = StateResult::new(
         format!("Virtualenv {name} is set to be {verb}"),
-        json!({"packages": {"new": foreseen}}),
+        json!({"packages": {"new": predicted_packages}}),
     );
 
-    let version = Program::new(python).arg("--version").runas(args.filled_line("user")?);
-    let act = move |host: &HostMut| {
+    let version_command = Program::new(python).arg("--version").runas(args.filled_line("user")?);
+    let apply = move |host: &HostMut| {
         let mut changes = json!({});
         if let Some(creation) = creation {
             host.run(&creation)?.checked()?;
-            changes["new"] = json!(host.output(&version)?);
+            changes["new"] = json!(host.output(&version_command)?);
         }
 
-        match installs.then(|| request.install(host)) {
-            Some(Err(failure)) => {
-                return Ok(StateResult::new(format!("{done}\n{failure}"), changes).failed());
+        if has_packages {
+            match request.install(host) {
+                Err(failure) => {
+                    return Ok(StateResult::new(format!("{comment}\n{failure}"), changes).failed());
+                }
+                Ok([new, old]) if new != old => {
+                    changes["packages"] = json!({"new": new, "old": old});
+                }
+                Ok(_) => {}
             }
-            Some(Ok([new, old])) if new != old => {
-                changes["packages"] = json!({"new": new, "old": old})
-            }
-            Some(Ok(_)) | None => {}
         }
 
-        Ok(StateResult::new(done, changes))
+        Ok(StateResult::new(comment, changes))
     };
 
-    if foreseen.is_some() { Found::differs(foretold, act) } else { Found::unknown(foretold, act) }
+    if predicted_packages.is_some() {
+        Found::differs(predicted, apply)
+    } else {
+        Found::unknown(predicted, apply)
+    }
 }
 
+/// Builds the command that creates the virtual environment in `dir`. If `clears` is set, the
+/// command first empties an existing environment.
 fn creation(host: &Host, dir: &str, clears: bool, args: &Args) -> Result<Program, FunctionError> {
     let virtualenv = match args.filled_line("venv_bin")? {
         Some(named) => (!matches!(named.as_str(), "venv" | "pyvenv")).then(|| Program::new(named)),

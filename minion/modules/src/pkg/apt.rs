@@ -1,8 +1,8 @@
-//! apt and dpkg.
+//! The package provider for apt and dpkg.
 //!
-//! **Invariants.** Nothing asks a question. A transaction waits `lock_timeout` seconds for another
-//! package manager, and first finishes what an interrupted one has left. A name is never taken for
-//! a regular expression.
+//! No command prompts for input. A transaction waits up to `lock_timeout` seconds for another
+//! package manager, and first completes the work of an interrupted one. apt is told never to
+//! interpret a package name as a regular expression.
 
 use super::inventory;
 use super::provider::{Altered, Inventory, Item, Offer, Provider, Versions};
@@ -13,11 +13,14 @@ use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
 use std::time::Duration;
 
-/// Long enough for the daily run of unattended-upgrades, short enough for an operator who waits.
+/// The default number of seconds to wait for the package manager's lock. It is long enough for the
+/// daily run of unattended-upgrades, and short enough for an operator who is waiting.
 const LOCK_TIMEOUT_S: u32 = 120;
 
+/// The output format for `dpkg-query`: name, version, selection, status and provided names.
 const INVENTORY_FORMAT: &str = r"${Package}:${Architecture}\t${Version}\t${db:Status-Want}\t${db:Status-Status}\t${Provides}\n";
 
+/// The boolean parameters of an installation, each with the apt option that it enables.
 const INSTALL_SWITCHES: &[(&str, &str)] = &[
     ("skip_verify", "--allow-unauthenticated"),
     ("force_yes", "--force-yes"),
@@ -28,8 +31,10 @@ const INSTALL_SWITCHES: &[(&str, &str)] = &[
     ("allow_downgrades", "--allow-downgrades"),
 ];
 
+/// The parameters that select the release to install from.
 const RELEASE: &[(&str, &str)] = &[("repo", "--target-release"), ("fromrepo", "--target-release")];
 
+/// The package provider for the Debian family.
 pub(super) struct Apt;
 
 impl Provider for Apt {
@@ -56,10 +61,11 @@ impl Provider for Apt {
                 inventory.held.insert(name.into());
             }
 
-            inventory.half_unpacked.extend(
-                ((selection, status) == ("install", "half-installed")).then(|| name.into()),
-            );
+            if selection == "install" && status == "half-installed" {
+                inventory.half_unpacked.push(name.into());
+            }
 
+            // Sort the package into a list by its dpkg status.
             let list = match status {
                 "not-installed" => continue,
                 "config-files" => &mut inventory.residual,
@@ -79,6 +85,7 @@ impl Provider for Apt {
     }
 
     fn refresh(&self, host: &Host, args: &Args) -> Result<Value, FunctionError> {
+        // Skip the update if the indexes are younger than `cache_valid_time` seconds.
         let now_s = (host.context.clock.wall_unix_micros() / 1_000_000).cast_signed();
         let age_s =
             host.metadata("/var/lib/apt/lists")?.map_or(i64::MAX, |lists| now_s - lists.mtime());
@@ -89,6 +96,7 @@ impl Provider for Apt {
         let update =
             host.tool("apt-get -q update").args(args.switches(&[("failhard", "--error-on=any")])?);
 
+        // Report each index as Salt does: true if fetched, false on error, null if unchanged.
         let index = |line: &str| {
             let (verb, index) = line.split_once(' ')?;
             let fetched = match verb.split_once(':')?.0 {
@@ -110,6 +118,8 @@ impl Provider for Apt {
         args: &Args,
     ) -> Result<BTreeMap<String, Offer>, FunctionError> {
         let policy = host.tool("apt-cache -q -o APT::Cmd::Pattern-Only=true policy");
+        // The output has a line with each package's name, followed by its candidate and a table
+        // of versions with their priorities. `***` marks the installed version.
         let mut offers: Vec<(String, Offer)> = Vec::new();
         for line in host.output(&policy.args(args.options(RELEASE)?).args(names))?.lines() {
             let words: Vec<&str> = line.split_whitespace().collect();
@@ -118,9 +128,9 @@ impl Provider for Apt {
                 (["Candidate:", version], Some((_, offer))) => offer.candidate = (*version).into(),
                 (["Installed:", _], _) => {}
                 (["***", version, priority] | [version, priority], Some((_, offer))) => {
-                    offer
-                        .versions
-                        .extend(priority.parse::<i32>().is_ok().then(|| (*version).into()));
+                    if priority.parse::<i32>().is_ok() {
+                        offer.versions.push((*version).into());
+                    }
                 }
                 _ => {}
             }
@@ -155,9 +165,9 @@ impl Provider for Apt {
     }
 
     fn owner(&self, host: &Host, path: &str) -> Result<String, FunctionError> {
-        let found = host.query(&host.tool("dpkg-query --search --").arg(path))?.stdout;
-        // Lines about diversions come first.
-        Ok(found.lines().last().and_then(|line| line.split(':').next()).unwrap_or_default().into())
+        let output = host.query(&host.tool("dpkg-query --search --").arg(path))?.stdout;
+        // Use the last line, because lines about diversions come first.
+        Ok(output.lines().last().and_then(|line| line.split(':').next()).unwrap_or_default().into())
     }
 
     fn files(&self, host: &Host, name: &str) -> Result<String, FunctionError> {
@@ -166,8 +176,8 @@ impl Provider for Apt {
 
     fn altered(&self, host: &Host, name: &str) -> Result<Vec<Altered>, FunctionError> {
         let altered = Altered::parse(&host.output(&host.tool("dpkg --verify").arg(name))?);
-        // To dpkg a configuration file is the administrator's: installing again would not restore
-        // it.
+        // Ignore configuration files. dpkg leaves them to the administrator, so reinstalling would
+        // not restore them.
         Ok(altered.into_iter().filter(|file| file.kind != Some('c')).collect())
     }
 
@@ -176,7 +186,7 @@ impl Provider for Apt {
     }
 
     fn removals(&self, host: &Host, names: &[String]) -> Result<Vec<String>, FunctionError> {
-        // If apt objects, the act says so.
+        // Ignore the exit code. If apt rejects the removal, applying the change reports the error.
         let plan = host.query(&host.tool("apt-get --simulate remove").args(names))?.stdout;
         Ok(names
             .iter()
@@ -189,7 +199,7 @@ impl Provider for Apt {
         &self,
         host: &HostMut,
         items: &[Item],
-        again: bool,
+        reinstall: bool,
         args: &Args,
     ) -> Result<(), FunctionError> {
         if let Some(url) = args.filled_line("debconf")? {
@@ -202,9 +212,10 @@ impl Provider for Apt {
             .checked()?;
         }
 
+        // A specific version or a package file may be older than the installed version.
         let is_pinned = items.iter().any(|item| !matches!(item, Item::Named(_)));
         let install = installer(host, args)?
-            .args(again.then_some("--reinstall"))
+            .args(reinstall.then_some("--reinstall"))
             .args(is_pinned.then_some("--allow-downgrades"))
             .arg("install");
         transact(host, install.args(items.iter().map(|item| item.word('='))), args)
@@ -239,6 +250,7 @@ impl Provider for Apt {
     }
 }
 
+/// Returns the names of the packages that the output of `apt-get --simulate` would remove.
 fn removed_in(simulation: &str) -> impl Iterator<Item = String> {
     simulation
         .lines()
@@ -250,6 +262,8 @@ fn upgrade_verb(dist_upgrade: bool) -> &'static str {
     if dist_upgrade { "dist-upgrade" } else { "upgrade" }
 }
 
+/// Builds the `apt-get` command, without its subcommand, for installing or upgrading. Modified
+/// configuration files are kept unless `force_conf_new` is set.
 fn installer(host: &Host, args: &Args) -> Result<Program, FunctionError> {
     let conflicts: &[&str] =
         if args.flag("force_conf_new", false)? { &["confnew"] } else { &["confold", "confdef"] };
@@ -266,6 +280,8 @@ fn installer(host: &Host, args: &Args) -> Result<Program, FunctionError> {
         .args(args.options(RELEASE)?))
 }
 
+/// Runs the `apt-get` command `transaction` non-interactively, waiting for the lock if necessary.
+/// If an earlier dpkg run was interrupted, repairs the package database first.
 fn transact(host: &HostMut, transaction: Program, args: &Args) -> Result<(), FunctionError> {
     let variables = args.texts_by_name("env")?;
     let run = |program: Program| {
@@ -287,41 +303,44 @@ fn transact(host: &HostMut, transaction: Program, args: &Args) -> Result<(), Fun
     };
 
     if is_interrupted()? {
-        // A dpkg that is still at work looks the same: this waits for it.
+        // A dpkg that is still running looks like an interrupted one. This command waits for it.
         run(host.tool("apt-get -q check"))?;
     }
 
     if is_interrupted()? {
-        // Exit codes do not count here: the transaction reports what is still broken, or removes
-        // it.
+        // Ignore the exit codes of the repair. The transaction itself will report or remove the
+        // packages that are still broken.
         run(host.tool("dpkg --force-confold --force-confdef --configure --pending"))?;
 
-        let mend = installer(host, &Args::default())?.args([
+        let repair = installer(host, &Args::default())?.args([
             "--fix-broken",
             "--no-remove",
             "--reinstall",
             "install",
         ]);
-        run(mend.args(&inventory(host)?.half_unpacked))?;
+        run(repair.args(&inventory(host)?.half_unpacked))?;
     }
 
-    let ran = run(transaction.arg("-oDPkg::Use-Pty=false"))?;
+    let output = run(transaction.arg("-oDPkg::Use-Pty=false"))?;
 
-    // apt explains unmet dependencies on its standard output.
-    Ran { stderr: format!("{}\n{}", ran.stdout, ran.stderr), ..ran }.checked().map(drop)
+    // Include stdout in the error, because apt explains unmet dependencies there.
+    Ran { stderr: format!("{}\n{}", output.stdout, output.stderr), ..output }.checked().map(drop)
 }
 
-/// Tries once a second while a lock is taken. apt's own waiting covers neither the indexes nor the
-/// downloads.
+/// Runs an apt command, and retries once a second while another process holds a lock. Fails after
+/// `lock_timeout` seconds.
+///
+/// apt's own option to wait is not enough, because it does not cover the locks on the indexes and
+/// on the downloads.
 fn when_unlocked(host: &Host, program: &Program, args: &Args) -> Result<Ran, FunctionError> {
     let timeout_s = args.integer("lock_timeout")?.unwrap_or(LOCK_TIMEOUT_S);
     let mut waited_s = 0;
     loop {
-        let ran = host.query(program)?;
+        let output = host.query(program)?;
         let Some(holder) =
-            ran.stderr.lines().find(|line| line.starts_with("E: Could not get lock"))
+            output.stderr.lines().find(|line| line.starts_with("E: Could not get lock"))
         else {
-            return Ok(ran);
+            return Ok(output);
         };
 
         if waited_s == timeout_s {

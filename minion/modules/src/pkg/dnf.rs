@@ -1,4 +1,4 @@
-//! dnf and rpm.
+//! The package provider for dnf and rpm.
 
 use super::provider::{Altered, Inventory, Item, Offer, Provider, Versions};
 use super::version::Scheme;
@@ -6,6 +6,7 @@ use crate::{Args, FunctionError, Host, HostMut, Program};
 use saltern_wire::Value;
 use std::collections::BTreeMap;
 
+/// The parameters that have a value, each with its dnf option.
 const OPTIONS: &[(&str, &str)] = &[
     ("fromrepo", "--repo"),
     ("repo", "--repo"),
@@ -16,6 +17,7 @@ const OPTIONS: &[(&str, &str)] = &[
     ("exclude", "--exclude"),
 ];
 
+/// The boolean parameters, each with the dnf option that it enables.
 const SWITCHES: &[(&str, &str)] = &[
     ("skip_verify", "--nogpgcheck"),
     ("downloadonly", "--downloadonly"),
@@ -23,10 +25,12 @@ const SWITCHES: &[(&str, &str)] = &[
     ("security", "--security"),
 ];
 
+/// The package provider for the RedHat family.
 pub(super) struct Dnf;
 
 impl Dnf {
-    /// Names and versions, the oldest version first.
+    /// Runs `dnf repoquery` with the package names or options in `selection`. Returns pairs of name
+    /// and version, sorted from the oldest version to the newest.
     fn repoquery(
         &self,
         host: &Host,
@@ -132,10 +136,10 @@ impl Provider for Dnf {
         &self,
         host: &HostMut,
         items: &[Item],
-        again: bool,
+        reinstall: bool,
         args: &Args,
     ) -> Result<(), FunctionError> {
-        let install = dnf(host, args)?.arg(if again { "reinstall" } else { "install" });
+        let install = dnf(host, args)?.arg(if reinstall { "reinstall" } else { "install" });
         host.run(&install.args(items.iter().map(|item| item.word('-'))))?.checked().map(drop)
     }
 
@@ -154,6 +158,7 @@ impl Provider for Dnf {
     }
 }
 
+/// Builds a non-interactive `dnf` command with the options that `args` request.
 fn dnf(host: &Host, args: &Args) -> Result<Program, FunctionError> {
     Ok(host
         .tool("dnf --quiet --assumeyes")

@@ -1,4 +1,4 @@
-//! The execution functions `pkg.*`.
+//! The `pkg.*` execution functions.
 
 use super::install::{Installation, names};
 use super::wanted::{Version, Wanted, package_name};
@@ -32,21 +32,26 @@ pub(crate) const FUNCTIONS: &[Function] = &[
     Function::reads("pkg.version_cmp", version_cmp),
 ];
 
-/// Salt answers for one name with the value itself, and for several with a mapping.
-fn one_or_all(answers: Map) -> Outcomes {
-    Ok(answers
-        .values()
-        .next()
-        .filter(|_| answers.len() == 1)
-        .cloned()
-        .unwrap_or(Value::Object(answers))
-        .into())
+/// Returns the only value in `results` by itself, or else the whole map. Salt's `pkg` functions use
+/// this shape, depending on how many names were requested.
+fn one_or_all(results: Map) -> Outcomes {
+    if results.len() == 1
+        && let Some(only) = results.values().next()
+    {
+        return Ok(only.clone().into());
+    }
+    Ok(Value::Object(results).into())
 }
 
+/// Returns the positional arguments as validated package names.
 fn packages(args: &Args) -> Result<Vec<String>, FunctionError> {
     args.rest_texts()?.iter().map(|name| Ok(package_name(name)?)).collect()
 }
 
+/// Runs `work` and returns the packages that it changed.
+///
+/// If `work` fails after changing something, returns the changes and the error with retcode 1. If
+/// it fails without changes, fails with its error.
 fn transaction(host: &HostMut, work: impl FnOnce() -> Result<(), FunctionError>) -> Outcomes {
     match observe(host, work)? {
         (changes, Ok(())) => Ok(Value::Object(changes).into()),
@@ -58,27 +63,30 @@ fn transaction(host: &HostMut, work: impl FnOnce() -> Result<(), FunctionError>)
     }
 }
 
+/// Implements `pkg.version`, which returns the installed version of each named package. If any name
+/// has a `*`, the result is always a map.
 fn version(host: &Host, args: &Args) -> Outcomes {
     let names = args.rest_texts()?;
     let inventory = inventory(host)?;
-    let mut answers = Map::new();
+    let mut results = Map::new();
     for name in &names {
         if name.contains('*') {
             let glob = Glob::new(name);
-            let fitting = inventory.installed.iter().filter(|(name, _)| glob.matches(name));
-            answers.extend(fitting.map(|(name, version)| (name.clone(), json!(version))));
+            let matching = inventory.installed.iter().filter(|(name, _)| glob.matches(name));
+            results.extend(matching.map(|(name, version)| (name.clone(), json!(version))));
         } else {
-            answers.insert(name.clone(), json!(version_of(&inventory.installed, name)));
+            results.insert(name.clone(), json!(version_of(&inventory.installed, name)));
         }
     }
 
     if names.concat().contains('*') {
-        Ok(Value::Object(answers).into())
+        Ok(Value::Object(results).into())
     } else {
-        one_or_all(answers)
+        one_or_all(results)
     }
 }
 
+/// Implements `pkg.version_cmp`, which returns -1, 0 or 1.
 fn version_cmp(host: &Host, args: &Args) -> Outcomes {
     let left = args.required_text("pkg1")?;
     let right = args.required_text("pkg2")?;
@@ -88,6 +96,8 @@ fn version_cmp(host: &Host, args: &Args) -> Outcomes {
     .into())
 }
 
+/// Implements `pkg.list_pkgs`. With `removed`, lists the packages that have only configuration
+/// files left.
 fn list_pkgs(host: &Host, args: &Args) -> Outcomes {
     let inventory = inventory(host)?;
     let as_list = args.flag("versions_as_list", false)?;
@@ -98,19 +108,21 @@ fn list_pkgs(host: &Host, args: &Args) -> Outcomes {
     Ok(list.iter().map(|(name, versions)| (name, shown(versions))).collect::<Value>().into())
 }
 
+/// Returns, for each of `names`, the version that the repositories would install if it is newer
+/// than the installed one. The version is an empty string otherwise.
 fn newer_versions(host: &Host, names: &[String], args: &Args) -> Result<Map, FunctionError> {
     refresh_once(host, args)?;
     let offers = offers(host, names, args)?;
     let inventory = inventory(host)?;
     let scheme = provider(host)?.scheme();
-    let answer = |name: &String| {
+    let result_for = |name: &String| {
         let is_newer = |offered: &&str| {
-            inventory.installed.get(name).is_none_or(|have| newer(scheme, offered, have))
+            inventory.installed.get(name).is_none_or(|installed| newer(scheme, offered, installed))
         };
         let offered = offers.get(name).map(|offer| offer.candidate.as_str()).filter(is_newer);
         (name.clone(), json!(offered.unwrap_or_default()))
     };
-    Ok(names.iter().map(answer).collect())
+    Ok(names.iter().map(result_for).collect())
 }
 
 fn latest_version(host: &Host, args: &Args) -> Outcomes {
@@ -137,6 +149,8 @@ fn owner(host: &Host, args: &Args) -> Outcomes {
     one_or_all(args.rest_texts()?.into_iter().map(owner).collect::<Result<_, _>>()?)
 }
 
+/// Implements `pkg.file_list`, which returns the files of the named packages, and an error message
+/// for each package that could not be listed.
 fn file_list(host: &Host, args: &Args) -> Outcomes {
     let mut files = Vec::new();
     let mut errors = Vec::new();
@@ -149,13 +163,14 @@ fn file_list(host: &Host, args: &Args) -> Outcomes {
     Ok(json!({"errors": errors, "files": files}).into())
 }
 
+/// Implements `pkg.install`, and returns the packages that changed.
 fn install(host: &HostMut, args: &Args) -> Outcomes {
-    let mut wanted = Wanted::read(host, args)?;
+    let mut requested = Wanted::read(host, args)?;
     let inventory = inventory(host)?;
 
-    // By hand, installing what is there upgrades it.
+    // Unlike the state, this function upgrades a package that is already installed.
     for package in
-        wanted.iter_mut().filter(|package| inventory.installed.contains_key(&package.name))
+        requested.iter_mut().filter(|package| inventory.installed.contains_key(&package.name))
     {
         if matches!(package.version, Version::Any) {
             package.version = Version::Latest;
@@ -164,9 +179,9 @@ fn install(host: &HostMut, args: &Args) -> Outcomes {
 
     refresh_if(host, args, false)?;
 
-    // As in Salt, only the state objects to a virtual name.
+    // As in Salt, the function accepts a virtual package name, and only the state rejects one.
     let args = &args.clone().with("resolve_capabilities", true);
-    transaction(host, || Installation::plan(host, &wanted, args)?.carry_out(host, args))
+    transaction(host, || Installation::plan(host, &requested, args)?.carry_out(host, args))
 }
 
 fn remove(host: &HostMut, args: &Args, purge: bool) -> Outcomes {
@@ -192,19 +207,26 @@ fn upgrade(host: &HostMut, args: &Args) -> Outcomes {
     transaction(host, || provider(host)?.upgrade(host, args))
 }
 
+/// Implements `pkg.hold`, or `pkg.unhold` if `held` is false. Returns a result like that of a state
+/// for each package.
 fn hold(host: &HostMut, args: &Args, held: bool) -> Outcomes {
     let names = names(&Wanted::read(host, args)?);
     let before = inventory(host)?;
     provider(host)?.hold(host, &names, held)?;
 
-    let answer = |name: &String| {
+    let result_for = |name: &String| {
         let (changes, state) = match (before.held.contains(name), held) {
             (false, true) => (hold_change(held), "now being held"),
             (true, false) => (hold_change(held), "no longer being held"),
             (true, true) => (json!({}), "already set to be held"),
             (false, false) => (json!({}), "already set not to be held"),
         };
-        json!({"name": name, "changes": changes, "result": true, "comment": format!("Package {name} is {state}.")})
+        json!({
+            "name": name,
+            "changes": changes,
+            "result": true,
+            "comment": format!("Package {name} is {state}.")
+        })
     };
-    Ok(names.iter().map(|name| (name, answer(name))).collect::<Value>().into())
+    Ok(names.iter().map(|name| (name, result_for(name))).collect::<Value>().into())
 }

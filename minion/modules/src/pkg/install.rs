@@ -1,4 +1,4 @@
-//! Installing: which of the wanted packages the host lacks, and the transaction that brings them.
+//! Determines which of the requested packages the host lacks, and installs them.
 
 use super::provider::{Item, Offer};
 use super::wanted::{Version, Wanted};
@@ -9,25 +9,35 @@ use saltern_wire::Value;
 use std::collections::BTreeMap;
 use std::path::Path;
 
-/// Wanted packages, sorted by what has to be done.
+/// A plan for installing packages. It groups the requested packages by the action that they need.
 #[derive(Default)]
 pub(super) struct Installation {
-    /// Not there, or in another version.
+    /// The packages that are not installed, or not in a matching version.
     pub(super) missing: Vec<Wanted>,
-    /// There, and to be installed again.
+    /// The packages that are installed but must be reinstalled.
     pub(super) again: Vec<Wanted>,
+    /// The packages that need no action.
     pub(super) present: Vec<Wanted>,
-    /// What the repositories have of the packages that are wanted in their latest version.
+    /// The available versions of the packages that are requested in their latest version.
     pub(super) latest: BTreeMap<String, Offer>,
-    /// Package files that the look had to fetch, by URL.
+    /// The package files that have been fetched so far, by URL.
     files: BTreeMap<String, Fetched>,
 }
 
 impl Installation {
-    pub(super) fn plan(host: &Host, wanted: &[Wanted], args: &Args) -> Result<Self, FunctionError> {
-        let latest = wanted.iter().filter(|package| matches!(package.version, Version::Latest));
+    /// Compares the `requested` packages with the package database, and groups them by the action
+    /// that they need.
+    ///
+    /// Fails if the database or the repositories cannot be queried, or a package file cannot be
+    /// fetched.
+    pub(super) fn plan(
+        host: &Host,
+        requested: &[Wanted],
+        args: &Args,
+    ) -> Result<Self, FunctionError> {
+        let latest = requested.iter().filter(|package| matches!(package.version, Version::Latest));
         let mut plan = Self { latest: offers(host, &names(latest), args)?, ..Self::default() };
-        for package in wanted {
+        for package in requested {
             if !plan.is_installed(host, package, args)? {
                 plan.missing.push(package.clone());
             } else if args.flag("reinstall", false)?
@@ -42,48 +52,56 @@ impl Installation {
         Ok(plan)
     }
 
+    /// Returns whether any package must be installed or reinstalled.
     pub(super) fn is_needed(&self) -> bool {
         !(self.missing.is_empty() && self.again.is_empty())
     }
 
-    /// Installs, and makes sure that the database then shows it. Packages that were held stay so.
+    /// Installs and reinstalls the planned packages, then verifies the result in the package
+    /// database. Packages that were on hold remain on hold.
+    ///
+    /// Fails if the package manager fails, or if a package is still not as requested afterwards.
     pub(super) fn carry_out(&mut self, host: &HostMut, args: &Args) -> Result<(), FunctionError> {
         let provider = provider(host)?;
         let before = inventory(host)?;
-        for (packages, again) in [(&self.missing, false), (&self.again, true)] {
+        for (packages, reinstall) in [(&self.missing, false), (&self.again, true)] {
             if packages.is_empty() {
                 continue;
             }
 
-            let links = tempfile::tempdir().map_err(cannot("write to", std::env::temp_dir()))?;
-            let item = |package| item(host, package, &mut self.files, links.path(), args);
+            let package_dir =
+                tempfile::tempdir().map_err(cannot("write to", std::env::temp_dir()))?;
+            let item = |package| item(host, package, &mut self.files, package_dir.path(), args);
             let items: Vec<Item> = packages.iter().map(item).collect::<Result<_, _>>()?;
-            let installed = provider.install(host, &items, again, args);
+            let result = provider.install(host, &items, reinstall, args);
+
+            // Installing may release holds. Restore them even if the installation failed.
             let released: Vec<String> =
                 before.held.difference(&inventory(host)?.held).cloned().collect();
             if !released.is_empty() {
                 provider.hold(host, &released, true)?;
             }
-            installed?;
+            result?;
         }
 
         if args.flag("downloadonly", args.flag("download_only", false)?)? {
             return Ok(());
         }
 
+        // Do not rely on the package manager's exit code. Check each package again.
         for package in [&self.missing[..], &self.again].concat() {
             let altered = altered(host, &package.name, args)?.join(", ");
             if !self.is_installed(host, &package, args)? || !altered.is_empty() {
                 let after = inventory(host)?;
                 let is_virtual = after.provided.contains(&package.name)
                     && !after.installed.contains_key(&package.name);
-                let why = if is_virtual {
+                let reason = if is_virtual {
                     "(it is virtual: name its provider, or set resolve_capabilities)"
                 } else {
                     &altered
                 };
                 let message =
-                    format!("The following packages failed to install/update: {package} {why}");
+                    format!("The following packages failed to install/update: {package} {reason}");
                 return Err(FunctionError::Failed(message.trim_end().into()));
             }
         }
@@ -91,6 +109,10 @@ impl Installation {
         Ok(())
     }
 
+    /// Returns whether the requested package is installed in an acceptable version.
+    ///
+    /// A missing package also counts if `only_upgrade` is set, or if `resolve_capabilities` is set
+    /// and an installed package provides the name.
     fn is_installed(
         &mut self,
         host: &Host,
@@ -100,7 +122,7 @@ impl Installation {
         let provider = provider(host)?;
         let inventory = inventory(host)?;
         let Some(installed) = inventory.installed.get(name) else {
-            // Another package stands in only for a name that is purely virtual.
+            // Another package can provide the name only if no real package has that name.
             let resolves = matches!(version, Version::Any | Version::Latest)
                 && args.flag("resolve_capabilities", false)?;
             let is_provided = resolves && inventory.provided.contains(name);
@@ -118,37 +140,41 @@ impl Installation {
                 .get(name)
                 .is_none_or(|offer| !newer(scheme, &offer.candidate, installed)),
             Version::Within(constraint) => {
-                installed.split(',').any(|have| constraint.allows(scheme, have, or_newer))
+                installed.split(',').any(|current| constraint.allows(scheme, current, or_newer))
             }
             Version::File(url) => {
-                let packed = provider.version_in(
+                let file_version = provider.version_in(
                     host,
                     &fetch(host, url, &mut self.files, args)?.path().to_string_lossy(),
                 )?;
-                installed.split(',').any(|have| have == packed)
-                    || (or_newer && !newer(scheme, &packed, installed))
+                installed.split(',').any(|current| current == file_version)
+                    || (or_newer && !newer(scheme, &file_version, installed))
             }
         })
     }
 }
 
-/// Refreshes the indexes if the plan for `wanted` depends on them, and says whether it does.
+/// Refreshes the repository indexes, at most once per run, if any package is requested in its
+/// latest version. Returns whether that is the case.
+///
+/// Fails if the refresh fails.
 pub(super) fn refresh_for(
     host: &Host,
-    wanted: &[Wanted],
+    requested: &[Wanted],
     args: &Args,
 ) -> Result<bool, FunctionError> {
-    let depends = wanted.iter().any(|package| matches!(package.version, Version::Latest));
-    if depends {
+    let needs_indexes = requested.iter().any(|package| matches!(package.version, Version::Latest));
+    if needs_indexes {
         refresh_once(host, args)?;
     }
-    Ok(depends)
+    Ok(needs_indexes)
 }
 
 pub(super) fn names<'a>(packages: impl IntoIterator<Item = &'a Wanted>) -> Vec<String> {
     packages.into_iter().map(|package| package.name.clone()).collect()
 }
 
+/// Fetches the package file at `url`, unless the cache `files` already has it.
 fn fetch<'a>(
     host: &Host,
     url: &str,
@@ -161,7 +187,11 @@ fn fetch<'a>(
     Ok(&files[url])
 }
 
-/// What the package manager is asked for. A file gets a name in `dir` that ends as it has to.
+/// Converts a requested package to the name, exact version or file that is passed to the package
+/// manager.
+///
+/// A package file is copied into `dir` under a name with the extension that the package manager
+/// requires. Fails if no available version meets the constraint.
 fn item(
     host: &Host,
     package: &Wanted,
@@ -182,19 +212,19 @@ fn item(
         Version::Within(constraint) => {
             let Offer { candidate, versions } = offer()?.unwrap_or_default();
             let scheme = provider.scheme();
-            let fitting =
+            let matching =
                 || versions.iter().filter(|version| constraint.allows(scheme, version, false));
 
-            // The candidate goes first, because it honours pins.
-            let best = fitting().find(|version| **version == candidate);
-            let best =
-                best.or_else(|| fitting().max_by(|left, right| scheme.compare(left, right, false)));
-            let none = || {
+            // Prefer the package manager's own candidate, because that respects pinning.
+            let best = matching().find(|version| **version == candidate);
+            let best = best
+                .or_else(|| matching().max_by(|left, right| scheme.compare(left, right, false)));
+            let no_match = || {
                 FunctionError::Failed(format!(
                     "No repository has {package}: the versions are {versions:?}"
                 ))
             };
-            Ok(Item::Version(name.clone(), best.ok_or_else(none)?.clone()))
+            Ok(Item::Version(name.clone(), best.ok_or_else(no_match)?.clone()))
         }
         Version::File(url) => {
             let copy = dir.join(format!("{name}{}", provider.suffix()));
@@ -207,8 +237,8 @@ fn item(
     }
 }
 
-/// With `pkg_verify`, the files of an installed package that have been altered and are not of its
-/// `ignore_types`.
+/// Returns the modified files of the installed package `name`, except those whose type is in
+/// `ignore_types`. Returns nothing unless the `pkg_verify` argument is set.
 fn altered(host: &Host, name: &str, args: &Args) -> Result<Vec<String>, FunctionError> {
     if args.filled("pkg_verify").is_none() || !inventory(host)?.installed.contains_key(name) {
         return Ok(Vec::new());

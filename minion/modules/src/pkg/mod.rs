@@ -1,15 +1,15 @@
-//! `pkg.*` and `pkgrepo.*`: packages and their repositories.
+//! The `pkg.*` and `pkgrepo.*` functions and states, which manage packages and their repositories.
 //!
-//! ```text
-//!   states, functions ─▶ wanted ─▶ install ─▶ Provider: apt | dnf | pacman, by the grain os_family
-//! ```
+//! A state or function parses the requested packages, plans the installation, and runs it through
+//! the provider for the host's `os_family` grain: apt, dnf or pacman.
 //!
-//! **Invariants.** The package database is read once, and again only after a change. Changes are
-//! the difference of two readings, also where the package manager failed halfway. A run refreshes
-//! the indexes once, when it first needs them.
+//! The package database is read once, and read again only after a change to the host. The reported
+//! changes are the difference between two readings, so they are accurate even if the package
+//! manager failed halfway.
 //!
-//! **Caveat.** The indexes count as a cache, not as the host's state: a look that needs the latest
-//! version refreshes them, as Salt's `test=True` does.
+//! A state run refreshes the repository indexes once, when it first needs them. The indexes count
+//! as a cache, not as part of the host's state. A check that needs the latest version therefore
+//! refreshes them, as Salt's `test=True` does.
 
 mod apt;
 mod dnf;
@@ -35,10 +35,12 @@ use std::rc::Rc;
 use version::Scheme;
 use wanted::{Version, Wanted};
 
-/// Whether this run has refreshed the indexes.
+/// Whether the current state run has refreshed the repository indexes.
 #[derive(Default)]
 struct Refreshed(Cell<bool>);
 
+/// Returns the package manager for the host's `os_family` grain. Fails if the family is not
+/// supported.
 fn provider(host: &Host) -> Result<&'static dyn Provider, FunctionError> {
     match host.grain("os_family").unwrap_or_default() {
         "Debian" => Ok(&apt::Apt),
@@ -51,10 +53,13 @@ fn provider(host: &Host) -> Result<&'static dyn Provider, FunctionError> {
     }
 }
 
+/// Returns the content of the package database. It is cached until the host is changed.
 fn inventory(host: &Host) -> Result<Rc<Inventory>, FunctionError> {
     host.cached(|| provider(host)?.inventory(host))
 }
 
+/// Returns the versions that the repositories have for each of `names`. Unknown packages are left
+/// out.
 fn offers(
     host: &Host,
     names: &[String],
@@ -63,54 +68,64 @@ fn offers(
     if names.is_empty() { Ok(BTreeMap::new()) } else { provider(host)?.offers(host, names, args) }
 }
 
+/// Refreshes the repository indexes, and records that the current run has done so.
 fn refresh(host: &Host, args: &Args) -> Result<Value, FunctionError> {
     provider(host)?.refresh(host, args).inspect(|_| host.kept::<Refreshed>().0.set(true))
 }
 
-/// Refreshes as the argument `refresh` says, or else `default`.
+/// Refreshes the repository indexes if the `refresh` argument is true. `default` applies if the
+/// argument is absent.
 fn refresh_if(host: &Host, args: &Args, default: bool) -> Result<(), FunctionError> {
     if args.flag("refresh", default)? { refresh(host, args).map(drop) } else { Ok(()) }
 }
 
+/// Refreshes the repository indexes unless the current run already has. An explicit `refresh`
+/// argument overrides this.
 fn refresh_once(host: &Host, args: &Args) -> Result<(), FunctionError> {
     refresh_if(host, args, !host.kept::<Refreshed>().0.get())
 }
 
-/// Whether `version` is newer than each of the `installed` ones.
+/// Returns whether `version` is newer than each of the comma-separated versions in `installed`.
 fn newer(scheme: Scheme, version: &str, installed: &str) -> bool {
-    installed.split(',').all(|have| scheme.compare(version, have, false).is_gt())
+    installed.split(',').all(|current| scheme.compare(version, current, false).is_gt())
 }
 
-/// The names in the database that removing the packages of a call concerns.
+/// Returns the packages that `args` name and that can be removed, as the package manager must be
+/// given them. If `purge` is set, this includes packages that have only configuration files left.
 fn removable(host: &Host, args: &Args, purge: bool) -> Result<Vec<String>, FunctionError> {
-    let wanted = Wanted::read(host, args)?;
+    let requested = Wanted::read(host, args)?;
     let inventory = inventory(host)?;
     let scheme = provider(host)?.scheme();
-    let mut found = Vec::new();
-    for Wanted { name, version } in wanted {
+    let mut names = Vec::new();
+    for Wanted { name, version } in requested {
         let residual = inventory.residual.get(&name).filter(|_| purge);
-        let Some(have) =
+        let Some(current) =
             inventory.installed.get(&name).or(inventory.unfinished.get(&name)).or(residual)
         else {
             continue;
         };
         let Version::Within(constraint) = version else {
-            found.push(name);
+            names.push(name);
             continue;
         };
 
-        // Of several kernels, only those go that were meant.
-        let meant = have.split(',').filter(|version| constraint.allows(scheme, version, false));
-        found.extend(meant.map(|version| {
-            if version == have { name.clone() } else { format!("{name}-{version}") }
+        // If several versions are installed, as with kernels, remove only those that match.
+        let matching =
+            current.split(',').filter(|version| constraint.allows(scheme, version, false));
+        names.extend(matching.map(|version| {
+            if version == current { name.clone() } else { format!("{name}-{version}") }
         }));
     }
 
-    found.sort();
-    Ok(found)
+    names.sort();
+    Ok(names)
 }
 
-/// Does `work`, and returns the packages that changed, with the outcome of the work.
+/// Runs `work` and compares the package database before and after. Returns the old and new version
+/// of each changed package, together with the result of `work`.
+///
+/// The changes are returned even if `work` failed. The outer error means that the database could
+/// not be read.
 fn observe(
     host: &Host,
     work: impl FnOnce() -> Result<(), FunctionError>,
@@ -120,6 +135,8 @@ fn observe(
 
     let after = inventory(host)?;
     let mut changes = difference(&before.installed, &after.installed);
+
+    // Also report residual and half-installed packages that are now gone.
     for (old, new) in [(&before.residual, &after.residual), (&before.unfinished, &after.unfinished)]
     {
         for (name, change) in
@@ -131,6 +148,7 @@ fn observe(
     Ok((changes, outcome))
 }
 
+/// Returns `{"old": …, "new": …}` for each package whose version differs between `old` and `new`.
 fn difference(old: &Versions, new: &Versions) -> Map {
     let changed = old.keys().chain(new.keys()).filter(|name| old.get(*name) != new.get(*name));
     changed
@@ -140,11 +158,14 @@ fn difference(old: &Versions, new: &Versions) -> Map {
         .collect()
 }
 
-/// Salt's answer for a package that is not there is an empty text.
+/// Returns the version of the package `name`, or an empty string if it is absent, as Salt reports
+/// it.
 fn version_of<'a>(versions: &'a Versions, name: &str) -> &'a str {
     versions.get(name).map_or("", String::as_str)
 }
 
+/// Returns the change that Salt reports when a package is put on hold, or released if `held` is
+/// false.
 fn hold_change(held: bool) -> Value {
     if held {
         json!({"old": "install", "new": "hold"})

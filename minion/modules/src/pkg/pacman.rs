@@ -1,6 +1,6 @@
-//! pacman.
+//! The package provider for pacman.
 //!
-//! **Caveat.** Installing a package upgrades the rest of the system only with `sysupgrade=True`.
+//! Installing a package upgrades the rest of the system only with `sysupgrade=True`.
 
 use super::provider::{Altered, Inventory, Item, Offer, Provider, Versions};
 use super::version::Scheme;
@@ -8,6 +8,7 @@ use crate::{Args, FunctionError, Host, HostMut, Program};
 use saltern_wire::Value;
 use std::collections::BTreeMap;
 
+/// The package provider for Arch Linux.
 pub(super) struct Pacman;
 
 impl Provider for Pacman {
@@ -50,7 +51,7 @@ impl Provider for Pacman {
             if let [_, name, version, ..] = line.split(' ').collect::<Vec<_>>()[..]
                 && names.iter().any(|wanted| wanted == name)
             {
-                // The first repository wins.
+                // The first repository that has the package provides the candidate version.
                 let first = || Offer { candidate: version.into(), versions: Vec::new() };
                 offers.entry(name.into()).or_insert_with(first).versions.push(version.into());
             }
@@ -104,7 +105,7 @@ impl Provider for Pacman {
         &self,
         host: &HostMut,
         items: &[Item],
-        again: bool,
+        reinstall: bool,
         args: &Args,
     ) -> Result<(), FunctionError> {
         let pacman = match items {
@@ -116,7 +117,7 @@ impl Provider for Pacman {
 
         let pacman = pacman.args(args.switches(&[("downloadonly", "--downloadonly")])?);
         let install = pacman
-            .args((!again).then_some("--needed"))
+            .args((!reinstall).then_some("--needed"))
             .args(items.iter().map(|item| item.word('=')));
         host.run(&install)?.checked().map(drop)
     }
@@ -137,8 +138,13 @@ impl Provider for Pacman {
     }
 }
 
-/// pacman exits with 1 also when a list is merely empty.
+/// Runs a pacman query and returns its output. pacman also exits with 1 if the result is empty, so
+/// that code is an error only together with an error message.
 fn list(host: &Host, query: &Program) -> Result<String, FunctionError> {
-    let ran = host.query(query)?;
-    if ran.retcode == 1 && !ran.stderr.contains("error:") { Ok(ran.stdout) } else { ran.checked() }
+    let output = host.query(query)?;
+    if output.retcode == 1 && !output.stderr.contains("error:") {
+        Ok(output.stdout)
+    } else {
+        output.checked()
+    }
 }

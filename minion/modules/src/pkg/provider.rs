@@ -1,64 +1,71 @@
-//! What `pkg.*` asks of a package manager.
+//! The interface between the `pkg.*` functions and a package manager.
 
 use super::version::Scheme;
 use crate::{Args, FunctionError, Host, HostMut};
 use saltern_wire::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Versions by the name of their package.
+/// Package versions by package name.
 pub(super) type Versions = BTreeMap<String, String>;
 
-/// What the package database holds.
+/// The content of the host's package database.
 #[derive(Debug, Default)]
 pub(super) struct Inventory {
-    /// Completely installed. Several versions of one package, as of a kernel, are separated by
-    /// commas.
+    /// The fully installed packages. Several versions of one package, such as the kernel, are
+    /// separated by commas.
     pub(super) installed: Versions,
-    /// Left half installed or half removed.
+    /// The packages whose installation or removal was interrupted.
     pub(super) unfinished: Versions,
-    /// Those of the unfinished that have to be unpacked again.
+    /// The names of the `unfinished` packages that must be unpacked again.
     pub(super) half_unpacked: Vec<String>,
-    /// Removed but for their configuration files.
+    /// The packages that were removed except for their configuration files.
     pub(super) residual: Versions,
-    /// Further names that installed packages answer to.
+    /// The additional, often virtual, names that installed packages provide.
     pub(super) provided: BTreeSet<String>,
+    /// The names of the packages that are on hold.
     pub(super) held: BTreeSet<String>,
 }
 
-/// What the repositories have of one package.
+/// The versions of one package that the repositories have.
 #[derive(Debug, Default)]
 pub(super) struct Offer {
-    /// What would be installed if no version were named.
+    /// The version that the package manager installs by default.
     pub(super) candidate: String,
+    /// All available versions.
     pub(super) versions: Vec<String>,
 }
 
-/// One thing to install.
+/// One package as it is passed to the package manager for installation.
 pub(super) enum Item {
+    /// A package name. The package manager chooses the version.
     Named(String),
+    /// A package name and an exact version.
     Version(String, String),
+    /// The path of a local package file.
     File(String),
 }
 
 impl Item {
-    /// As a package manager reads it that puts `separator` before a version.
+    /// Returns this item as a command-line argument. `separator` is the character that the package
+    /// manager expects between a name and a version.
     pub(super) fn word(&self, separator: char) -> String {
         match self {
-            Self::Named(word) | Self::File(word) => word.clone(),
+            Self::Named(argument) | Self::File(argument) => argument.clone(),
             Self::Version(name, version) => format!("{name}{separator}{version}"),
         }
     }
 }
 
-/// A file of a package that is not as it was installed.
+/// A file of a package that has been modified since it was installed.
 pub(super) struct Altered {
     pub(super) path: String,
-    /// RPM's letter for its type: `c` for configuration, `d` for documentation.
+    /// RPM's letter for the file's type, such as `c` for configuration or `d` for documentation.
+    /// `None` for an ordinary file.
     pub(super) kind: Option<char>,
 }
 
 impl Altered {
-    /// Reads the output of `rpm --verify`, which dpkg imitates.
+    /// Parses the output of `rpm --verify`. `dpkg --verify` uses the same format.
     pub(super) fn parse(output: &str) -> Vec<Self> {
         let file = |line: &str| {
             let (marks, path) = line.split_at(line.find('/')?);
@@ -71,22 +78,29 @@ impl Altered {
     }
 }
 
-/// A package manager. Names have been checked; from `args` each one reads the options that it
-/// knows.
+/// A package manager, such as apt.
+///
+/// Callers validate package names before passing them. Each implementation reads the options that
+/// it supports from `args`. A method fails if an option is malformed or the package manager reports
+/// an error.
 pub(super) trait Provider {
+    /// Returns the rules by which this package manager compares versions.
     fn scheme(&self) -> Scheme;
 
-    /// The name without an architecture that goes without saying.
+    /// Returns the package name without its architecture suffix, if that is the host's native
+    /// architecture or means any architecture.
     fn normalize<'a>(&self, _: &Host, name: &'a str) -> &'a str {
         name
     }
 
+    /// Reads the package database.
     fn inventory(&self, host: &Host) -> Result<Inventory, FunctionError>;
 
-    /// Downloads the indexes of the repositories, and returns what `pkg.refresh_db` does.
+    /// Downloads the indexes of the repositories. Returns the result for `pkg.refresh_db`.
     fn refresh(&self, host: &Host, args: &Args) -> Result<Value, FunctionError>;
 
-    /// The offers for those of `names`, at least one, that a repository has.
+    /// Returns the available versions of each of `names` that a repository has. `names` must not be
+    /// empty.
     fn offers(
         &self,
         host: &Host,
@@ -94,7 +108,7 @@ pub(super) trait Provider {
         args: &Args,
     ) -> Result<BTreeMap<String, Offer>, FunctionError>;
 
-    /// What [`Provider::upgrade`] would install.
+    /// Returns the packages and versions that an upgrade of the system would install.
     fn upgrades(
         &self,
         host: &Host,
@@ -102,37 +116,42 @@ pub(super) trait Provider {
         args: &Args,
     ) -> Result<Versions, FunctionError>;
 
-    /// How the name of a package file has to end.
+    /// Returns the extension that the name of a package file must have.
     fn suffix(&self) -> &'static str;
 
-    /// The version in a package file.
+    /// Returns the version of the package in the package file `file`.
     fn version_in(&self, host: &Host, file: &str) -> Result<String, FunctionError>;
 
-    /// The package that a path belongs to; empty if there is none.
+    /// Returns the name of the package that owns `path`, or an empty string if there is none.
     fn owner(&self, host: &Host, path: &str) -> Result<String, FunctionError>;
 
-    /// The paths of a package, one a line.
+    /// Returns the paths of the files in the package `name`, one on each line.
     fn files(&self, host: &Host, name: &str) -> Result<String, FunctionError>;
 
+    /// Returns the files of the package `name` that have been modified since its installation.
     fn altered(&self, host: &Host, name: &str) -> Result<Vec<Altered>, FunctionError>;
 
-    /// Packages that came as dependencies and are no longer needed.
+    /// Returns the packages that were installed as dependencies and are no longer needed.
     fn orphans(&self, host: &Host) -> Result<Vec<String>, FunctionError>;
 
-    /// What goes if `names` are removed, where the package manager can tell.
+    /// Returns all packages that removing `names` would remove. This includes dependent packages if
+    /// the package manager can determine them.
     fn removals(&self, _: &Host, names: &[String]) -> Result<Vec<String>, FunctionError> {
         Ok(names.to_vec())
     }
 
-    /// Installs in one transaction; with `again`, packages that are there already.
+    /// Installs `items` in one transaction. If `reinstall` is set, they are already installed and
+    /// are installed again.
     fn install(
         &self,
         host: &HostMut,
         items: &[Item],
-        again: bool,
+        reinstall: bool,
         args: &Args,
     ) -> Result<(), FunctionError>;
 
+    /// Removes the packages `names`. With `purge`, apt also deletes their configuration files, and
+    /// pacman their unneeded dependencies.
     fn remove(
         &self,
         host: &HostMut,
@@ -141,8 +160,11 @@ pub(super) trait Provider {
         args: &Args,
     ) -> Result<(), FunctionError>;
 
+    /// Upgrades all installed packages.
     fn upgrade(&self, host: &HostMut, args: &Args) -> Result<(), FunctionError>;
 
+    /// Puts the packages `names` on hold, or releases them. Fails for every package manager except
+    /// apt.
     fn hold(&self, _: &HostMut, names: &[String], _held: bool) -> Result<(), FunctionError> {
         let names = names.join(", ");
         Err(FunctionError::Failed(format!(

@@ -1,4 +1,4 @@
-//! The states `pkg.*`.
+//! The `pkg.*` states.
 
 use super::install::{Installation, names, refresh_for};
 use super::provider::Item;
@@ -11,6 +11,7 @@ use saltern_wire::catalog::Parameter;
 use saltern_wire::{Map, Value};
 use serde_json::json;
 
+/// The parameters of `pkg.removed` and `pkg.purged`.
 const REMOVAL: &[Parameter] = parameters!(
     "name, version=None, pkgs=None, normalize=True, ignore_epoch=None, lock_timeout=120, **kwargs"
 );
@@ -66,31 +67,38 @@ pub(crate) const STATES: &[State] = &[
     },
 ];
 
+/// Checks the `pkg.installed` state. The change installs or reinstalls packages, and puts them on
+/// hold or releases them if the `hold` argument is given.
 fn installed(host: &Host, args: &Args) -> Looked {
-    let wanted = Wanted::read(host, args)?;
-    if wanted.is_empty() {
+    let requested = Wanted::read(host, args)?;
+    if requested.is_empty() {
         return Found::as_wanted("No packages to install provided");
     }
 
-    let is_refreshed = refresh_for(host, &wanted, args)?;
-    let mut plan = Installation::plan(host, &wanted, args)?;
+    let is_refreshed = refresh_for(host, &requested, args)?;
+    let mut plan = Installation::plan(host, &requested, args)?;
+
+    // Find the packages whose hold status must change. Virtual packages cannot be held.
     let inventory = inventory(host)?;
     let hold = args.optional_flag("hold")?;
-    let real = plan
+    let installed_packages = plan
         .present
         .iter()
         .chain(&plan.again)
         .filter(|package| inventory.installed.contains_key(&package.name));
-    let toggled = names(
-        real.chain(&plan.missing)
+    let hold_changes = names(
+        installed_packages
+            .chain(&plan.missing)
             .filter(|package| hold == Some(!inventory.held.contains(&package.name))),
     );
-    if !plan.is_needed() && toggled.is_empty() {
-        let is_pinned = wanted.iter().any(|package| matches!(package.version, Version::Within(_)));
+    if !plan.is_needed() && hold_changes.is_empty() {
+        let is_pinned =
+            requested.iter().any(|package| matches!(package.version, Version::Within(_)));
         let versions = if is_pinned { " and are at the desired version" } else { "" };
         return Found::as_wanted(format!("All specified packages are already installed{versions}"));
     }
 
+    // Describe the change, for the dry run and for the real run.
     let held = hold == Some(true);
     let comment = |verb: &str| {
         sentences(&[
@@ -98,39 +106,43 @@ fn installed(host: &Host, args: &Args) -> Looked {
             (&format!("{verb} reinstalled"), listed(&plan.again)),
             (
                 &format!("{verb} {}", if held { "held" } else { "no longer held" }),
-                toggled.join(", "),
+                hold_changes.join(", "),
             ),
             ("were already installed", listed(&plan.present)),
         ])
     };
 
-    let mut foretold: Map = toggled.iter().map(|name| (name.clone(), hold_change(held))).collect();
-    foretold.extend(foretell(host, &plan)?);
+    let mut predicted: Map =
+        hold_changes.iter().map(|name| (name.clone(), hold_change(held))).collect();
+    predicted.extend(foretell(host, &plan)?);
 
     let args = args.clone();
-    let done = comment("were");
-    Found::differs(StateResult::new(comment("would be"), foretold.clone()), move |host| {
-        let toggle = |now: bool| {
-            if now && !toggled.is_empty() {
-                provider(host)?.hold(host, &toggled, held)
+    let success_comment = comment("were");
+    Found::differs(StateResult::new(comment("would be"), predicted.clone()), move |host| {
+        let update_holds_if = |condition: bool| {
+            if condition && !hold_changes.is_empty() {
+                provider(host)?.hold(host, &hold_changes, held)
             } else {
                 Ok(())
             }
         };
 
-        let mut report = transaction(host, done, || {
+        let mut report = transaction(host, success_comment, || {
             if plan.is_needed() && !is_refreshed {
                 refresh_once(host, &args)?;
             }
-            toggle(!held)?;
+
+            // Release holds before installing, but set new holds only afterwards.
+            update_holds_if(!held)?;
             plan.carry_out(host, &args)?;
-            toggle(held)
+            update_holds_if(held)
         })?;
 
         if let (Some(true), Value::Object(changes)) = (report.result, &mut report.changes) {
-            // Holding and installing again leave the versions as they are.
-            for name in names(&plan.again).iter().chain(&toggled) {
-                changes.entry(name).or_insert_with(|| foretold[name].clone());
+            // Holding and reinstalling do not change versions, so the comparison of the package
+            // database misses them. Report the predicted changes for those packages.
+            for name in names(&plan.again).iter().chain(&hold_changes) {
+                changes.entry(name).or_insert_with(|| predicted[name].clone());
             }
         }
 
@@ -138,65 +150,71 @@ fn installed(host: &Host, args: &Args) -> Looked {
     })
 }
 
+/// Checks the `pkg.latest` state, which refreshes the indexes to find the latest versions.
 fn latest(host: &Host, args: &Args) -> Looked {
     args.refuse("sources", "only a repository knows what is latest")?;
-    let wanted = Wanted::read(host, args)?.into_iter();
-    let wanted: Vec<Wanted> =
-        wanted.map(|package| Wanted { version: Version::Latest, ..package }).collect();
-    refresh_for(host, &wanted, args)?;
+    let requested = Wanted::read(host, args)?.into_iter();
+    let requested: Vec<Wanted> =
+        requested.map(|package| Wanted { version: Version::Latest, ..package }).collect();
+    refresh_for(host, &requested, args)?;
 
-    let mut plan = Installation::plan(host, &wanted, args)?;
+    let mut plan = Installation::plan(host, &requested, args)?;
     if plan.missing.is_empty() {
-        return Found::as_wanted(match &wanted[..] {
+        return Found::as_wanted(match &requested[..] {
             [] => "No packages to install provided".into(),
             [package] => format!("Package {package} is already up-to-date"),
-            _ => format!("All packages are up-to-date ({}).", listed(&wanted)),
+            _ => format!("All packages are up-to-date ({}).", listed(&requested)),
         });
     }
 
-    let [foretold, done] = ["would be installed/upgraded", "were successfully installed/upgraded"]
-        .map(|what| {
+    let [predicted, success_comment] =
+        ["would be installed/upgraded", "were successfully installed/upgraded"].map(|verb| {
             sentences(&[
-                (what, listed(&plan.missing)),
+                (verb, listed(&plan.missing)),
                 ("were already up-to-date", listed(&plan.present)),
             ])
         });
 
     let args = args.clone();
-    Found::differs(StateResult::new(foretold, foretell(host, &plan)?), move |host| {
-        transaction(host, done, || plan.carry_out(host, &args))
+    Found::differs(StateResult::new(predicted, foretell(host, &plan)?), move |host| {
+        transaction(host, success_comment, || plan.carry_out(host, &args))
     })
 }
 
+/// Checks the `pkg.removed` state, or `pkg.purged` if `purge` is set. The predicted changes include
+/// dependent packages that would be removed too.
 fn removed(host: &Host, args: &Args, purge: bool) -> Looked {
     let names = removable(host, args, purge)?;
-    let (verb, absent) = if purge {
+    let (verb, absent_comment) = if purge {
         ("purged", "None of the targeted packages are installed or partially installed")
     } else {
         ("removed", "All specified packages are already absent")
     };
     if names.is_empty() {
-        return Found::as_wanted(absent);
+        return Found::as_wanted(absent_comment);
     }
 
-    let going = provider(host)?.removals(host, &names)?;
+    let to_remove = provider(host)?.removals(host, &names)?;
     let changes: Map =
-        going.iter().map(|name| (name.clone(), json!({"new": verb, "old": ""}))).collect();
-    let comment = format!("The following packages will be {verb}: {}.", going.join(", "));
+        to_remove.iter().map(|name| (name.clone(), json!({"new": verb, "old": ""}))).collect();
+    let comment = format!("The following packages will be {verb}: {}.", to_remove.join(", "));
     let args = args.clone();
     Found::differs(StateResult::new(comment, changes), move |host| {
-        let done = format!("All targeted packages were {verb}.");
-        transaction(host, done, || provider(host)?.remove(host, &names, purge, &args))
+        let success_comment = format!("All targeted packages were {verb}.");
+        transaction(host, success_comment, || provider(host)?.remove(host, &names, purge, &args))
     })
 }
 
+/// Checks the `pkg.uptodate` state. The change upgrades the whole system, or only `pkgs` if that is
+/// given.
 fn uptodate(host: &Host, args: &Args) -> Looked {
     refresh_if(host, args, false)?;
-    let only = args.items("pkgs")?;
+    let selected = args.items("pkgs")?;
     let inventory = inventory(host)?;
     let args = args.clone();
+
     let mut upgrades = provider(host)?.upgrades(host, args.flag("dist_upgrade", false)?, &args)?;
-    upgrades.retain(|name, _| only.is_empty() || only.contains(name));
+    upgrades.retain(|name, _| selected.is_empty() || selected.contains(name));
     if upgrades.is_empty() {
         return Found::as_wanted("System is already up-to-date");
     }
@@ -210,7 +228,7 @@ fn uptodate(host: &Host, args: &Args) -> Looked {
             upgrades.into_iter().map(|(name, version)| Item::Version(name, version)).collect();
         let provider = provider(host)?;
         transaction(host, "Upgrade ran successfully".into(), || {
-            if only.is_empty() {
+            if selected.is_empty() {
                 provider.upgrade(host, &args)
             } else {
                 provider.install(host, &items, false, &args)
@@ -219,14 +237,16 @@ fn uptodate(host: &Host, args: &Args) -> Looked {
     })
 }
 
-/// The report of `work`. It has the packages that changed also if the work failed.
+/// Runs `work` and returns a state result with the packages that changed, even if `work` failed.
+/// `success_comment` is the comment if it succeeded. An error in the arguments is returned as an
+/// error.
 fn transaction(
     host: &HostMut,
-    done: String,
+    success_comment: String,
     work: impl FnOnce() -> Result<(), FunctionError>,
 ) -> Result<StateResult, FunctionError> {
     match observe(host, work)? {
-        (changes, Ok(())) => Ok(StateResult::new(done, changes)),
+        (changes, Ok(())) => Ok(StateResult::new(success_comment, changes)),
         (changes, Err(FunctionError::Failed(reason))) => {
             Ok(StateResult::new(reason, changes).failed())
         }
@@ -234,6 +254,7 @@ fn transaction(
     }
 }
 
+/// Returns the changes that executing `plan` is expected to make, for a dry run.
 fn foretell(host: &Host, plan: &Installation) -> Result<Map, FunctionError> {
     let inventory = inventory(host)?;
     let change = |name: &str, new: &str| {
@@ -246,15 +267,17 @@ fn foretell(host: &Host, plan: &Installation) -> Result<Map, FunctionError> {
         .collect())
 }
 
+/// Returns `packages` as a comma-separated list.
 fn listed(packages: &[Wanted]) -> String {
     packages.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
 }
 
-/// A line for each list that is not empty.
+/// Builds a state's comment from pairs of a verb phrase and a package list. Each list that is not
+/// empty becomes a line of the form "The following packages …: …".
 fn sentences(lists: &[(&str, String)]) -> String {
     let lists = lists.iter().filter(|(_, list)| !list.is_empty());
     lists
-        .map(|(what, list)| format!("The following packages {what}: {list}"))
+        .map(|(phrase, list)| format!("The following packages {phrase}: {list}"))
         .collect::<Vec<_>>()
         .join("\n")
 }

@@ -1,22 +1,25 @@
-//! The order of package versions, and the conditions that states put on them.
+//! Compares package versions, and evaluates the version constraints in states.
 
 use crate::ArgumentError;
 use crate::words::word;
 use saltern_wire::target::Glob;
 use std::cmp::Ordering;
 
-/// How a package manager orders `[epoch:]version[-release]`.
+/// The rules by which a package manager orders versions of the form `[epoch:]version[-release]`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Scheme {
-    /// deb-version(7).
+    /// The rules of deb-version(7).
     Debian,
-    /// rpm-version(7).
+    /// The rules of rpm-version(7).
     Rpm,
-    /// vercmp(8): as RPM, but letters at the end mark a release candidate.
+    /// The rules of vercmp(8). They are like RPM's, except that letters directly after a number
+    /// mark a pre-release.
     Pacman,
 }
 
 impl Scheme {
+    /// Compares two versions by epoch, then version, then release. RPM and pacman ignore the
+    /// release unless both versions have one.
     pub(super) fn compare(self, left: &str, right: &str, ignore_epoch: bool) -> Ordering {
         let [left_epoch, left, left_release] = parts(left);
         let [right_epoch, right, right_release] = parts(right);
@@ -32,10 +35,13 @@ impl Scheme {
         })
     }
 
+    /// Compares two version or release strings segment by segment, as RPM and pacman do.
     fn rpm(self, left: &str, right: &str) -> Ordering {
         self.segments(left).cmp(&self.segments(right))
     }
 
+    /// Splits a version or release string into runs of digits, runs of letters, `~` and `^`. Other
+    /// characters only separate segments. The list always ends with [`Segment::End`].
     fn segments(self, mut text: &str) -> Vec<Segment<'_>> {
         let mut segments = Vec::new();
         loop {
@@ -64,15 +70,19 @@ impl Scheme {
     }
 }
 
-/// A piece of a version. The variants stand in their order.
+/// A segment of an RPM or pacman version. The variants are declared from oldest to newest, so the
+/// derived ordering is the version ordering.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Segment<'a> {
     Tilde,
+    /// Letters that mark a pacman pre-release, such as the `rc` in `1.0rc1`.
     Candidate(&'a str),
+    /// The end of the version.
     End,
     Caret,
     Letters(&'a str),
-    /// Length and digits, because it may fit no integer.
+    /// A number as its digit count and its digits, without leading zeros. It is not parsed, because
+    /// it may be too large for any integer type.
     Number(usize, &'a str),
 }
 
@@ -85,19 +95,25 @@ fn numbers(left: &str, right: &str) -> Ordering {
     number(left).cmp(&number(right))
 }
 
+/// Splits a version into its epoch, upstream version and release. A missing part is empty.
 fn parts(text: &str) -> [&str; 3] {
     let (epoch, rest) = text.split_once(':').unwrap_or(("", text));
     let (version, release) = rest.rsplit_once('-').unwrap_or((rest, ""));
     [epoch, version, release]
 }
 
-/// Cuts the characters that fit off the front of `text`.
-fn take<'a>(text: &mut &'a str, fits: impl Fn(char) -> bool) -> &'a str {
-    let (front, rest) = text.split_at(text.find(|c| !fits(c)).unwrap_or(text.len()));
+/// Removes and returns the longest prefix of `text` whose characters all satisfy `predicate`.
+fn take<'a>(text: &mut &'a str, predicate: impl Fn(char) -> bool) -> &'a str {
+    let (front, rest) = text.split_at(text.find(|c| !predicate(c)).unwrap_or(text.len()));
     *text = rest;
     front
 }
 
+/// Compares two upstream versions or revisions by Debian's algorithm.
+///
+/// Each string is read as alternating runs of non-digits and digits. Digits are compared as
+/// numbers. Among non-digits, `~` sorts before the end of the run, then come letters, and then all
+/// other characters.
 fn debian<'a>(mut left: &'a str, mut right: &'a str) -> Ordering {
     let weight = |byte: u8| match byte {
         b'~' => -1,
@@ -107,18 +123,19 @@ fn debian<'a>(mut left: &'a str, mut right: &'a str) -> Ordering {
 
     let mut order = Ordering::Equal;
     while order.is_eq() && !(left.is_empty() && right.is_empty()) {
-        let [one, other] = [&mut left, &mut right].map(|text| {
-            let signs: Vec<i32> =
+        let [left_part, right_part] = [&mut left, &mut right].map(|text| {
+            let weights: Vec<i32> =
                 take(text, |c| !c.is_ascii_digit()).bytes().map(weight).chain([0]).collect();
-            (signs, number(take(text, |c| c.is_ascii_digit())))
+            (weights, number(take(text, |c| c.is_ascii_digit())))
         });
-        order = one.cmp(&other);
+        order = left_part.cmp(&right_part);
     }
 
     order
 }
 
-/// Operators, the longer ones first, with the orders that they accept.
+/// The comparison operators, each with a test for the orderings that satisfy it. Longer operators
+/// come first, so that `>=` is not read as `>`.
 const OPERATORS: [(&str, Accepts); 7] = [
     (">=", Ordering::is_ge),
     ("<=", Ordering::is_le),
@@ -129,23 +146,31 @@ const OPERATORS: [(&str, Accepts); 7] = [
     ("=", Ordering::is_eq),
 ];
 
+/// A test of whether the result of a version comparison satisfies an operator.
 type Accepts = fn(Ordering) -> bool;
 
-/// What a version has to be: `1.2-3`, `1.2*`, or comparisons such as `>=1.2,<2`.
+/// A requirement on a package's version: an exact version such as `1.2-3`, a glob such as `1.2*`,
+/// or comparisons such as `>=1.2,<2`.
 #[derive(Debug, Clone)]
 pub(super) struct Constraint {
+    /// The constraint as it was written in the state.
     pub(super) written: String,
+    /// The conditions that must all hold, each an operator's test and the version to compare with.
     conditions: Vec<(Accepts, String)>,
-    /// Without a choice, the epoch counts where the condition has one.
+    /// Whether to ignore epochs. If `None`, the epoch is compared only for a condition that has
+    /// one.
     ignore_epoch: Option<bool>,
 }
 
 impl Constraint {
+    /// Parses comma-separated conditions. A condition without an operator requires equality.
+    ///
+    /// Fails if a version is empty or has an invalid character.
     pub(super) fn parse(written: &str, ignore_epoch: Option<bool>) -> Result<Self, ArgumentError> {
         let condition = |text: &str| {
             let found = OPERATORS
                 .iter()
-                .find_map(|(sign, accepts)| Some((*accepts, text.strip_prefix(sign)?)));
+                .find_map(|(operator, accepts)| Some((*accepts, text.strip_prefix(operator)?)));
             let (accepts, version) = found.unwrap_or((Ordering::is_eq, text));
             Ok((accepts, word("a version", version.trim(), ".+-_:~^*")?))
         };
@@ -158,7 +183,8 @@ impl Constraint {
         Ok(Self { written: written.into(), conditions, ignore_epoch })
     }
 
-    /// With `or_newer`, a single exact version is also met by later ones.
+    /// Returns whether `version` meets this constraint. If `or_newer` is set and the constraint is
+    /// a single exact version, newer versions meet it too.
     pub(super) fn allows(&self, scheme: Scheme, version: &str, or_newer: bool) -> bool {
         let or_newer = or_newer && !self.written.contains(['<', '>', '!', ',']);
         self.conditions.iter().all(|(accepts, bound)| {

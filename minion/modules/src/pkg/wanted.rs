@@ -1,4 +1,5 @@
-//! The packages that a call names, by `name` and `version`, by `pkgs` or by `sources`.
+//! Parses the packages that a `pkg` state or function requests. They are given by `name` and
+//! `version`, by `pkgs`, or by `sources`.
 
 use super::provider;
 use super::version::Constraint;
@@ -7,30 +8,38 @@ use crate::{Args, ArgumentError, FunctionError, Host};
 use saltern_wire::Value;
 use std::fmt;
 
-/// One package of a call.
+/// A package that a `pkg` state or function requests.
 #[derive(Debug, Clone)]
 pub(super) struct Wanted {
     pub(super) name: String,
     pub(super) version: Version,
 }
 
-/// Which version of a package is meant.
+/// The requested version of a package.
 #[derive(Debug, Clone)]
 pub(super) enum Version {
+    /// Any version is acceptable.
     Any,
+    /// The newest version that the repositories have.
     Latest,
+    /// A version that meets this constraint.
     Within(Constraint),
-    /// The one in the package file at this URL.
+    /// The version in the package file at this URL.
     File(String),
 }
 
 impl Wanted {
+    /// Reads the requested packages from `sources`, from `pkgs`, or else from `name` and `version`.
+    ///
+    /// Fails if both `pkgs` and `sources` are given, if a name or version is malformed, or if the
+    /// host has no supported package manager.
     pub(super) fn read(host: &Host, args: &Args) -> Result<Vec<Self>, FunctionError> {
         args.at_most_one(&["pkgs", "sources"])?;
         let provider = provider(host)?;
 
-        let is_files = args.get("sources").is_some() && args.filled("pkgs").is_none();
-        let pairs = if is_files {
+        // Collect pairs of a name and a version, or of a name and a URL for `sources`.
+        let uses_sources = args.get("sources").is_some() && args.filled("pkgs").is_none();
+        let pairs = if uses_sources {
             args.texts_by_name("sources")?
         } else if args.get("pkgs").is_some() {
             args.list("pkgs").iter().map(pair).collect::<Result<_, _>>()?
@@ -42,9 +51,9 @@ impl Wanted {
                 .collect()
         };
 
-        let wanted = |(name, version): (String, String)| {
+        let parse_package = |(name, version): (String, String)| {
             let version = match version.as_str() {
-                _ if is_files => Version::File(version),
+                _ if uses_sources => Version::File(version),
                 "" => Version::Any,
                 "latest" => Version::Latest,
                 _ => Version::Within(Constraint::parse(
@@ -58,7 +67,7 @@ impl Wanted {
             Ok(Self { name: package_name(name)?, version })
         };
 
-        pairs.into_iter().map(wanted).collect()
+        pairs.into_iter().map(parse_package).collect()
     }
 }
 
@@ -77,8 +86,10 @@ impl fmt::Display for Wanted {
     }
 }
 
-/// Refuses what a package manager would read as more than a name: a path, a pattern, or apt's
-/// `name-`, which removes.
+/// Validates a package name.
+///
+/// Fails if a package manager would interpret it as more than a name: a path, a pattern, or apt's
+/// `name-`, which removes the package.
 pub(super) fn package_name(name: &str) -> Result<String, ArgumentError> {
     if name.starts_with('.') || ["-", ".deb", ".rpm"].iter().any(|end| name.ends_with(end)) {
         return Err(ArgumentError(format!(
@@ -88,7 +99,8 @@ pub(super) fn package_name(name: &str) -> Result<String, ArgumentError> {
     word("a package", name, ".+-_:@()")
 }
 
-/// An item of `pkgs`: a name, or a name with its version.
+/// Parses an item of `pkgs`, which is a name or `name: version`. Returns the name and the version,
+/// which is empty if there is none.
 fn pair(item: &Value) -> Result<(String, String), ArgumentError> {
     let entry = item.as_object().filter(|map| map.len() == 1).and_then(|map| map.iter().next());
     match (item, entry) {

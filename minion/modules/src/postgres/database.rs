@@ -1,14 +1,17 @@
-//! `postgres_database.*`.
+//! The states `postgres_database.present` and `postgres_database.absent`.
 
 use super::psql::{Clause, Object, alterations, check_fixed, clauses, identifier, literal};
 use saltern_host::{Args, Found, Host, Looked};
 use serde_json::json;
 
+/// The query for a database's owner, tablespace, encoding and locale. [`Object::find`] appends the
+/// comparison with the name.
 const QUERY: &str = "SELECT pg_get_userbyid(datdba) AS owner, spcname AS tablespace, \
                      pg_encoding_to_char(encoding) AS encoding, datcollate AS lc_collate, \
                      datctype AS lc_ctype FROM pg_database JOIN pg_tablespace t ON t.oid = \
                      dattablespace WHERE datname";
 
+/// The state arguments that become clauses of `CREATE DATABASE`.
 const CREATION: [Clause; 6] = [
     ("owner", "OWNER", identifier),
     ("tablespace", "TABLESPACE", identifier),
@@ -18,8 +21,8 @@ const CREATION: [Clause; 6] = [
     ("lc_ctype", "LC_CTYPE", literal),
 ];
 
-/// Kind and name of what users have made in a database. What belongs to an extension is left out,
-/// and sequences that follow a table.
+/// The query for the kind and name of every object that users have created in a database. It leaves
+/// out objects that belong to an extension, and sequences that are owned by a table.
 const CONTENT: &str = "SELECT kind, name FROM ( SELECT 'SCHEMA' AS kind, quote_ident(nspname) AS name, oid, \
      oid AS schema FROM pg_namespace UNION ALL SELECT 'TABLE', oid::regclass::text, oid, \
      relnamespace FROM pg_class WHERE relkind IN ('r', 'p', 'v', 'm', \
@@ -29,10 +32,16 @@ const CONTENT: &str = "SELECT kind, name FROM ( SELECT 'SCHEMA' AS kind, quote_i
      pronamespace FROM pg_proc) o WHERE schema::regnamespace::text !~ '^(pg_|information_schema$)' \
      AND oid NOT IN (SELECT objid FROM pg_depend WHERE deptype = 'e')";
 
+/// Checks `postgres_database.present`, and plans to create the database or to change its owner and
+/// tablespace.
+///
+/// Fails if the encoding or locale of an existing database differs, because neither can be altered.
 pub(super) fn present(host: &Host, args: &Args) -> Looked {
     let database = Object::new(host, args, "Database")?;
     let create = database.statement("CREATE", &clauses(args, &CREATION)?);
     let Some(row) = database.find(host, QUERY)? else { return database.create(create) };
+
+    // The encoding and locale are fixed at creation. Ignore spelling, as in `UTF-8` and `utf8`.
     for argument in ["encoding", "lc_collate", "lc_ctype"] {
         check_fixed(args, &row, argument, |name| name.to_lowercase().replace(['-', '_'], ""))?;
     }
@@ -44,8 +53,10 @@ pub(super) fn present(host: &Host, args: &Args) -> Looked {
         &[("tablespace", "SET TABLESPACE", identifier), ("owner", "OWNER TO", identifier)],
     )?;
 
-    let recurses = args.flag("owner_recurse", false)?;
-    let Some(owner) = changes["owner"]["new"].as_str().filter(|_| recurses).map(literal) else {
+    // The objects inside the database change only with `owner_recurse` and a new owner.
+    let owner_recurse = args.flag("owner_recurse", false)?;
+    let new_owner = if owner_recurse { changes["owner"]["new"].as_str() } else { None };
+    let Some(owner) = new_owner.map(literal) else {
         return database.alter(changes, sql);
     };
 
@@ -55,20 +66,23 @@ pub(super) fn present(host: &Host, args: &Args) -> Looked {
         "updated with its content",
         json!({&name: changes}),
         move |host| {
-            // The database comes last: by its owner the next run knows whether this one got
-            // through.
-            let each = format!(
+            // Alter the database itself last. If this run is interrupted, the next run still finds
+            // the old owner and repeats the work.
+            let alter_each_object = format!(
                 "SELECT format('ALTER %s %s OWNER TO %I', kind, name, {owner}) FROM ({CONTENT}) q"
             );
             psql.database(&name).execute(
                 host,
-                &format!("SET search_path = pg_catalog; BEGIN; {each} \\gexec\nCOMMIT;"),
+                &format!(
+                    "SET search_path = pg_catalog; BEGIN; {alter_each_object} \\gexec\nCOMMIT;"
+                ),
             )?;
             psql.execute(host, &sql)
         },
     )
 }
 
+/// Checks `postgres_database.absent`, and plans to terminate the database's sessions and drop it.
 pub(super) fn absent(host: &Host, args: &Args) -> Looked {
     let database = Object::new(host, args, "Database")?;
     let sql = format!(

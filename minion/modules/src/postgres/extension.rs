@@ -3,9 +3,13 @@
 use super::psql::{Clause, Object, alterations, clauses, identifier, literal};
 use saltern_host::{Args, Host, Looked};
 
+/// The query for an extension's schema and version. [`Object::find`] appends the comparison with
+/// the name.
 const EXTENSION: &str = "SELECT nspname AS schema, extversion AS ext_version FROM pg_extension \
                          JOIN pg_namespace n ON n.oid = extnamespace WHERE extname";
 
+/// Checks `postgres_extension.present`, and plans to create the extension or to change its schema
+/// and version.
 pub(super) fn present(host: &Host, args: &Args) -> Looked {
     const CREATION: [Clause; 3] = [
         ("schema", "SCHEMA", identifier),
@@ -14,6 +18,7 @@ pub(super) fn present(host: &Host, args: &Args) -> Looked {
     ];
     const CHANGE: [Clause; 2] =
         [("schema", "SET SCHEMA", identifier), ("ext_version", "UPDATE TO", literal)];
+
     let extension = Object::new(host, args, "Extension")?;
     let create = extension.statement("CREATE", &clauses(args, &CREATION)?);
     let Some(row) = extension.find(host, EXTENSION)? else { return extension.create(create) };
@@ -21,6 +26,7 @@ pub(super) fn present(host: &Host, args: &Args) -> Looked {
     extension.alter(changes, sql)
 }
 
+/// Checks `postgres_extension.absent`, and plans to drop the extension if it exists.
 pub(super) fn absent(host: &Host, args: &Args) -> Looked {
     args.at_most_one(&["cascade", "restrict"])?;
     let extension = Object::new(host, args, "Extension")?;

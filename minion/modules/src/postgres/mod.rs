@@ -1,4 +1,5 @@
-//! The states `postgres_*`: roles, databases and what is in them, through `psql`.
+//! The `postgres_*` states, which manage PostgreSQL roles, databases and the objects in them by
+//! running `psql`.
 
 mod database;
 mod extension;
@@ -12,7 +13,8 @@ mod user;
 use crate::server_state;
 use saltern_host::{State, parameters};
 
-/// The parameters of a state, and those that say how to reach the server.
+/// Builds a state's parameter list from its own parameters and the connection parameters that all
+/// `postgres_*` states share.
 macro_rules! connected {
     ($own:literal) => {
         parameters!(concat!(
@@ -22,7 +24,7 @@ macro_rules! connected {
     };
 }
 
-/// The states of this module.
+/// The table of all `postgres_*` states.
 pub const STATES: &[State] = &[
     server_state!(
         "postgres_database.absent",

@@ -1,13 +1,16 @@
-//! `postgres_privileges.*`: what is granted to a role itself. What it inherits does not count.
+//! The states `postgres_privileges.present` and `postgres_privileges.absent`.
 //!
-//! **Invariant.** The act looks again: the server answers a grant that it does not carry out with a
-//! mere warning.
+//! Only privileges that are granted directly to a role count. Inherited privileges are ignored.
+//!
+//! After applying a change, the state queries the privileges again. This is necessary because the
+//! server only warns when it does not carry out a grant.
 
 use super::psql::{Psql, identifier, literal, required};
 use saltern_host::words::word;
 use saltern_host::{Args, ArgumentError, Found, FunctionError, Host, Looked, python};
 use serde_json::json;
 
+/// The valid values of the `object_type` argument.
 const TYPES: [&str; 8] =
     ["table", "sequence", "function", "schema", "database", "tablespace", "language", "group"];
 
@@ -19,19 +22,23 @@ pub(super) fn absent(host: &Host, args: &Args) -> Looked {
     Privileges::read(host, args, false)?.look(host)
 }
 
+/// The parsed arguments of a `postgres_privileges` state.
 struct Privileges {
     psql: Psql,
     role: String,
+    /// The type of the object, one of the valid `object_type` values.
     kind: &'static str,
     object: String,
     schema: String,
-    /// In upper case; none for a group.
+    /// The privilege names in upper case, such as `SELECT`. Empty if the object is a group.
     names: Vec<String>,
     grant_option: bool,
+    /// Whether the privileges are to be granted (`true`) or revoked (`false`).
     present: bool,
 }
 
 impl Privileges {
+    /// Parses and validates the state's arguments.
     fn read(host: &Host, args: &Args, present: bool) -> Result<Self, FunctionError> {
         let kind = args
             .choice("object_type", &TYPES)?
@@ -60,9 +67,12 @@ impl Privileges {
         })
     }
 
+    /// Compares the role's privileges with the desired ones, and plans the grants or revocations
+    /// that are needed.
     fn look(self, host: &Host) -> Looked {
-        let what = if self.names.is_empty() { "Membership".into() } else { self.names.join(", ") };
-        let subject = format!("{what} of {} on the {} {}", self.role, self.kind, self.object);
+        let privileges =
+            if self.names.is_empty() { "Membership".into() } else { self.names.join(", ") };
+        let subject = format!("{privileges} of {} on the {} {}", self.role, self.kind, self.object);
         let (verb, state) =
             if self.present { ("granted", "Present") } else { ("revoked", "Absent") };
 
@@ -76,6 +86,8 @@ impl Privileges {
 
         Found::to_be(&subject.clone(), verb, json!({&self.role: state}), move |host| {
             self.psql.execute(host, &format!("BEGIN; {sql} COMMIT;"))?;
+
+            // The server only warns about a grant that it ignores, so verify the result.
             if self.statements(host)?.is_empty() {
                 return Ok(());
             }
@@ -85,6 +97,10 @@ impl Privileges {
         })
     }
 
+    /// Returns the `GRANT` or `REVOKE` statements that are still needed, one per object. The string
+    /// is empty if nothing has to change.
+    ///
+    /// Fails if privileges are to be granted on an object that does not exist.
     fn statements(&self, host: &Host) -> Result<String, FunctionError> {
         let is_group = self.kind == "group";
         let rows = self
@@ -97,7 +113,7 @@ impl Privileges {
             )));
         }
 
-        let on = if is_group {
+        let privileges_on = if is_group {
             String::new()
         } else {
             format!("{} ON {}", self.names.join(", "), self.kind)
@@ -108,16 +124,21 @@ impl Privileges {
             (true, false) => "WITH GRANT OPTION",
             (true, true) => "WITH ADMIN OPTION",
         };
-        let (verb, to) = if self.present { ("GRANT", "TO") } else { ("REVOKE", "FROM") };
-        let wrong = rows.iter().filter(|row| row["has"] != self.present);
-        Ok(wrong
+        let (verb, preposition) = if self.present { ("GRANT", "TO") } else { ("REVOKE", "FROM") };
+
+        let out_of_sync = rows.iter().filter(|row| row["has"] != self.present);
+        Ok(out_of_sync
             .map(|row| {
-                format!("{verb} {on} {} {to} {role} {option};\n", python::text(&row["name"]))
+                format!(
+                    "{verb} {privileges_on} {} {preposition} {role} {option};\n",
+                    python::text(&row["name"])
+                )
             })
             .collect())
     }
 
-    /// The quoted `name` of the group, and whether it `has` the role.
+    /// Builds a query that returns the group's quoted name as `name`, and whether the role is a
+    /// member as `has`.
     fn membership_query(&self) -> String {
         format!(
             "SELECT quote_ident(rolname) AS name, EXISTS (SELECT FROM pg_auth_members WHERE roleid \
@@ -129,10 +150,11 @@ impl Privileges {
         )
     }
 
-    /// The quoted `name` of each object, and whether the role `has` the privileges on it.
+    /// Builds a query with one row per object. The column `name` is the object's quoted name, and
+    /// `has` is whether the role holds the privileges on it.
     fn acl_query(&self) -> String {
-        let (letter, objects) = self.objects();
-        let default = format!("acldefault('{letter}', owner)");
+        let (type_code, objects) = self.objects();
+        let default = format!("acldefault('{type_code}', owner)");
         let held = format!(
             "ARRAY(SELECT privilege_type FROM aclexplode(coalesce(acl, \
              {default})) WHERE grantee = {} AND is_grantable >= {})",
@@ -140,24 +162,26 @@ impl Privileges {
             self.grant_option
         );
 
-        let wanted = if self.names.iter().any(|name| name == "ALL") {
+        // `present` tests whether all listed privileges are held (`@>`), and `absent` whether any
+        // of them is (`&&`).
+        let comparison = if self.names.iter().any(|name| name == "ALL") {
             format!("@> ARRAY(SELECT privilege_type FROM aclexplode({default}))")
         } else {
             format!("{} '{{{}}}'", if self.present { "@>" } else { "&&" }, self.names.join(","))
         };
-        format!("SELECT name, {held} {wanted} AS has FROM ({objects}) o (name, acl, owner)")
+        format!("SELECT name, {held} {comparison} AS has FROM ({objects}) o (name, acl, owner)")
     }
 
-    /// The kind's letter for `acldefault`, and a query for the name, access list and owner of each
-    /// object that is meant.
+    /// Returns the one-letter code that PostgreSQL's `acldefault` uses for the object type, and a
+    /// query for the name, access control list and owner of each object that the state selects.
     fn objects(&self) -> (char, String) {
         let name = literal(&self.object);
         let schema = literal(&identifier(&self.schema));
         let all = self.means_all();
 
-        let global = |table, it, owner| {
+        let named_in_catalog = |table, prefix, owner| {
             format!(
-                "SELECT quote_ident({it}name), {it}acl, {owner} FROM {table} WHERE {it}name = \
+                "SELECT quote_ident({prefix}name), {prefix}acl, {owner} FROM {table} WHERE {prefix}name = \
                  {name}"
             )
         };
@@ -172,12 +196,13 @@ impl Privileges {
         match self.kind {
             "table" => ('r', relations("'r', 'p', 'v', 'm', 'f'")),
             "sequence" => ('s', relations("'S'")),
-            "schema" => ('n', global("pg_namespace", "nsp", "nspowner")),
-            "database" => ('d', global("pg_database", "dat", "datdba")),
-            "tablespace" => ('t', global("pg_tablespace", "spc", "spcowner")),
-            "language" => ('l', global("pg_language", "lan", "lanowner")),
+            "schema" => ('n', named_in_catalog("pg_namespace", "nsp", "nspowner")),
+            "database" => ('d', named_in_catalog("pg_database", "dat", "datdba")),
+            "tablespace" => ('t', named_in_catalog("pg_tablespace", "spc", "spcowner")),
+            "language" => ('l', named_in_catalog("pg_language", "lan", "lanowner")),
             _ => {
-                let meant = if self.object.contains('(') {
+                // The remaining type is `function`. A name with parentheses selects one overload.
+                let condition = if self.object.contains('(') {
                     format!("oid = to_regprocedure({schema} || '.' || {name})")
                 } else {
                     format!(
@@ -190,13 +215,15 @@ impl Privileges {
                     'f',
                     format!(
                         "SELECT oid::regprocedure::text, proacl, proowner FROM pg_proc WHERE \
-                         {meant}"
+                         {condition}"
                     ),
                 )
             }
         }
     }
 
+    /// Returns whether the object name is `ALL`, which selects every table, sequence or function of
+    /// the schema.
     fn means_all(&self) -> bool {
         self.object.eq_ignore_ascii_case("all")
             && matches!(self.kind, "table" | "sequence" | "function")
@@ -206,6 +233,7 @@ impl Privileges {
         self.role.eq_ignore_ascii_case("public")
     }
 
+    /// Returns an SQL expression for the role's OID. The pseudo-role `PUBLIC` has OID 0.
     fn role_oid(&self) -> String {
         if self.is_public() {
             "0".into()

@@ -1,8 +1,8 @@
-//! Questions and statements for the server.
+//! Runs queries and statements on a PostgreSQL server through `psql`.
 //!
-//! **Invariants.** Names and values enter SQL through [`identifier`] and [`literal`] only. A
-//! question runs in a read-only transaction, and sees no function or operator that the owner of a
-//! database has defined.
+//! Names and values must enter SQL only through [`identifier`] and [`literal`], which quote them.
+//! Queries run in a read-only transaction with `search_path` set to `pg_catalog`, so they never
+//! call a function or operator that the owner of a database has defined.
 
 use saltern_host::host::cannot;
 use saltern_host::{
@@ -10,7 +10,8 @@ use saltern_host::{
 };
 use serde_json::{Value, json};
 
-/// Arguments, the settings that stand in for them, and libpq's variables.
+/// The connection parameters. Each row has the state argument, the configuration option that is
+/// used if the argument is missing, and the libpq environment variable that receives the value.
 const CONNECTION: [(&str, &str, &str); 5] = [
     ("db_host", "postgres.host", "PGHOST"),
     ("db_port", "postgres.port", "PGPORT"),
@@ -19,23 +20,31 @@ const CONNECTION: [(&str, &str, &str); 5] = [
     ("maintenance_db", "postgres.maintenance_db", "PGDATABASE"),
 ];
 
-/// A terse error does not quote its statement, which may hold the hash of a password.
+/// The command-line options of every `psql` call. Errors are terse because a verbose error quotes
+/// its statement, which may contain a password hash.
 const OPTIONS: &str = "--no-psqlrc --no-password --no-align --tuples-only --quiet \
                        --set=ON_ERROR_STOP=1 --set=VERBOSITY=terse";
 
-/// The way to one database.
+/// A `psql` command that is configured to connect to one database.
 #[derive(Clone)]
 pub(super) struct Psql(Program);
 
 impl Psql {
+    /// Builds the command from the state's connection arguments and the `postgres.*` configuration
+    /// options.
+    ///
+    /// Fails if an argument or option is invalid or cannot be read.
     pub(super) fn new(host: &Host, args: &Args) -> Result<Self, FunctionError> {
         let setting = |name| host.tree().option(name).map(|value| value.as_ref().map(python::text));
         let program = match setting("postgres.bins_dir")?.filter(|_| !host.has_tool("psql")) {
             Some(dir) => Program::new(host.path(format!("{dir}/psql")).to_string_lossy()),
             None => host.tool("psql"),
         };
+
         let mut program = program.args(OPTIONS.split(' ')).env("PGCLIENTENCODING", "UTF8");
         program = program.env("PGCONNECT_TIMEOUT", "30").env("PGDATABASE", "postgres");
+
+        // State arguments override configuration options. A host that is a path is a local socket.
         let mut is_local = true;
         for (argument, name, variable) in CONNECTION {
             let Some(value) = args.filled_line(argument)?.or(setting(name)?) else { continue };
@@ -46,19 +55,21 @@ impl Psql {
         let timeout = Args::default()
             .with("postgres.timeout", setting("postgres.timeout")?)
             .seconds("postgres.timeout")?;
-        Ok(Self(
-            program
-                .timeout(timeout)
-                .runas(args.filled_line("user")?.or(is_local.then(|| "postgres".into()))),
-        ))
+
+        // A local connection runs as the `postgres` account unless the state names a user.
+        let default_user = is_local.then(|| "postgres".into());
+        Ok(Self(program.timeout(timeout).runas(args.filled_line("user")?.or(default_user))))
     }
 
-    /// The way to another database of the same server.
+    /// Returns a copy of this command that connects to the database `name` on the same server.
     pub(super) fn database(&self, name: &str) -> Self {
         Self(self.0.clone().env("PGDATABASE", name))
     }
 
-    /// The rows of a query, as mappings.
+    /// Runs `query` in a read-only transaction and returns each row as a JSON object keyed by
+    /// column name.
+    ///
+    /// Fails if `psql` fails or does not print JSON.
     pub(super) fn rows(&self, host: &Host, query: &str) -> Result<Vec<Value>, FunctionError> {
         let sql = format!(
             "BEGIN READ ONLY; SET LOCAL search_path = pg_catalog; \
@@ -68,43 +79,52 @@ impl Psql {
             .map_err(cannot("understand", "psql"))
     }
 
+    /// Runs `query` read-only and returns its last row, or `None` if there are no rows.
     pub(super) fn row(&self, host: &Host, query: &str) -> Result<Option<Value>, FunctionError> {
         Ok(self.rows(host, query)?.pop())
     }
 
+    /// Runs `sql`, which may change the database. Stops and fails at the first error.
     pub(super) fn execute(&self, host: &HostMut, sql: &str) -> Result<(), FunctionError> {
         host.execute(&self.0.clone().stdin(sql))
     }
 }
 
-/// What a state is about.
+/// The named PostgreSQL object that a state manages, such as a database, role or schema.
 pub(super) struct Object {
     pub(super) psql: Psql,
     pub(super) name: String,
-    /// As it stands in a sentence, and in SQL: `Database`.
+    /// The object's kind as it is written in messages, such as `Database`. Its upper-case form is
+    /// the SQL keyword.
     kind: &'static str,
 }
 
 impl Object {
+    /// Reads the object's name and the connection parameters from the state's arguments.
     pub(super) fn new(host: &Host, args: &Args, kind: &'static str) -> Result<Self, FunctionError> {
         Ok(Self { name: required(args, "name")?, psql: Psql::new(host, args)?, kind })
     }
 
-    /// Its row. `query` ends with the column of its name.
+    /// Returns the object's catalog row, or `None` if the object does not exist.
+    ///
+    /// `query` must end with the name column, as in `… WHERE datname`. This function appends
+    /// `= 'name'`.
     pub(super) fn find(&self, host: &Host, query: &str) -> Result<Option<Value>, FunctionError> {
         self.psql.row(host, &format!("{query} = {}", literal(&self.name)))
     }
 
-    /// `VERB KIND "name" REST;`
+    /// Builds an SQL statement about this object, of the form `<verb> <KIND> "<name>" <rest>;`.
     pub(super) fn statement(&self, verb: &str, rest: &str) -> String {
         format!("{verb} {} {} {rest};\n", self.kind.to_uppercase(), identifier(&self.name))
     }
 
+    /// Returns a check result that plans to create the object by running `sql`.
     pub(super) fn create(self, sql: String) -> Looked {
         self.change("created", json!("Present"), sql)
     }
 
-    /// Without `sql` it is as wanted.
+    /// Returns a check result that plans to update the object by running `sql`. If `sql` is empty,
+    /// the result reports that the object is already in sync.
     pub(super) fn alter(self, changes: Value, sql: String) -> Looked {
         if sql.is_empty() {
             return Found::as_wanted(format!("{} {} is already present", self.kind, self.name));
@@ -112,7 +132,8 @@ impl Object {
         self.change("updated", changes, sql)
     }
 
-    /// Runs `sql` if [`Object::find`] finds it.
+    /// Returns a check result that plans to remove the object by running `sql`. If the lookup
+    /// `query` finds no such object, the result reports that nothing has to change.
     pub(super) fn remove(self, host: &Host, query: &str, sql: String) -> Looked {
         if self.find(host, query)?.is_none() {
             return Found::as_wanted(format!(
@@ -123,6 +144,8 @@ impl Object {
         self.change("removed", json!("Absent"), sql)
     }
 
+    /// Returns a check result that plans to run `sql`. `verb` is the past participle for the
+    /// state's comment, such as "created".
     fn change(self, verb: &str, changes: Value, sql: String) -> Looked {
         let Self { psql, name, kind } = self;
         Found::to_be(&format!("{kind} {name}"), verb, json!({name: changes}), move |host| {
@@ -131,21 +154,26 @@ impl Object {
     }
 }
 
-/// An argument, the words before it in SQL, and how it is quoted.
+/// A rule that turns a state argument into an SQL clause. It consists of the argument's name, the
+/// SQL keywords that precede the value, and the function that quotes the value.
 pub(super) type Clause = (&'static str, &'static str, fn(&str) -> String);
 
-/// The clauses for the arguments that are given.
+/// Builds the SQL clauses of `table` from the state's arguments, skipping arguments that are not
+/// given.
 pub(super) fn clauses(args: &Args, table: &[Clause]) -> Result<String, ArgumentError> {
-    let clause = |(argument, words, quote): &Clause| {
+    let clause = |(argument, keywords, quote): &Clause| {
         Ok(args
             .filled_line(argument)?
-            .map(|value| format!(" {words} {}", quote(&value)))
+            .map(|value| format!(" {keywords} {}", quote(&value)))
             .unwrap_or_default())
     };
     table.iter().map(clause).collect()
 }
 
-/// The changes and statements for the arguments that differ from the columns of the same names.
+/// Compares each argument in `table` with the column of the same name in the object's catalog
+/// `row`.
+///
+/// Returns the state's `changes` mapping and the `ALTER` statements for the arguments that differ.
 pub(super) fn alterations(
     object: &Object,
     args: &Args,
@@ -154,41 +182,46 @@ pub(super) fn alterations(
 ) -> Result<(Value, String), ArgumentError> {
     let mut changes = json!({});
     let mut sql = String::new();
-    for (argument, words, quote) in table {
+    for (argument, keywords, quote) in table {
         if let Some(value) = args.filled_line(argument)?.filter(|value| row[argument] != *value) {
-            sql += &object.statement("ALTER", &format!("{words} {}", quote(&value)));
+            sql += &object.statement("ALTER", &format!("{keywords} {}", quote(&value)));
             changes[argument] = json!({"old": row[argument], "new": value});
         }
     }
     Ok((changes, sql))
 }
 
-/// Refuses an argument that differs from its column, by what `plain` makes of both.
+/// Checks a property that PostgreSQL cannot alter after creation.
+///
+/// Fails if the state gives `argument` and its value differs from the column of the same name in
+/// `row`. Both values are passed through `normalize` before they are compared.
 pub(super) fn check_fixed(
     args: &Args,
     row: &Value,
     argument: &str,
-    plain: fn(&str) -> String,
+    normalize: fn(&str) -> String,
 ) -> Result<(), ArgumentError> {
-    let found = python::text(&row[argument]);
-    match args.filled_line(argument)?.filter(|wanted| plain(wanted) != plain(&found)) {
+    let current = python::text(&row[argument]);
+    match args.filled_line(argument)?.filter(|wanted| normalize(wanted) != normalize(&current)) {
         Some(wanted) => Err(ArgumentError(format!(
-            "{argument} is {found}, and becomes {wanted} only by a dump and a restore"
+            "{argument} is {current}, and becomes {wanted} only by a dump and a restore"
         ))),
         None => Ok(()),
     }
 }
 
-/// A required argument of one line.
+/// Returns the value of a required state argument. Fails if it is missing or is not a single line.
 pub(super) fn required(args: &Args, argument: &str) -> Result<String, ArgumentError> {
     saltern_host::words::line(argument, &args.required_text(argument)?)
 }
 
+/// Quotes `name` as an SQL identifier.
 pub(super) fn identifier(name: &str) -> String {
     format!("\"{}\"", name.replace('"', "\"\""))
 }
 
-/// Means the same whatever `standard_conforming_strings` is.
+/// Quotes `text` as an SQL string literal. The `E'…'` form is used because its meaning does not
+/// depend on the server's `standard_conforming_strings` setting.
 pub(super) fn literal(text: &str) -> String {
     format!("E'{}'", text.replace('\\', r"\\").replace('\'', "''"))
 }

@@ -4,13 +4,16 @@ use super::psql::{Object, clauses, identifier, required};
 use saltern_host::{Args, FunctionError, Host, Looked};
 use serde_json::json;
 
+/// The query for a schema. [`Object::find`] appends the comparison with the name.
 const SCHEMA: &str = "SELECT nspname FROM pg_namespace WHERE nspname";
 
+/// Returns the schema that the state names, with a connection to the database `dbname`.
 fn schema_of(host: &Host, args: &Args) -> Result<Object, FunctionError> {
     Object::new(host, &args.clone().with("maintenance_db", required(args, "dbname")?), "Schema")
 }
 
-/// As in Salt, a schema that exists keeps its owner.
+/// Checks `postgres_schema.present`, and plans to create the schema if it is missing. As in Salt,
+/// an existing schema keeps its owner.
 pub(super) fn present(host: &Host, args: &Args) -> Looked {
     let schema = schema_of(host, args)?;
     let create =
@@ -22,6 +25,7 @@ pub(super) fn present(host: &Host, args: &Args) -> Looked {
     }
 }
 
+/// Checks `postgres_schema.absent`, and plans to drop the schema if it exists.
 pub(super) fn absent(host: &Host, args: &Args) -> Looked {
     let schema = schema_of(host, args)?;
     let sql = schema.statement("DROP", "");

@@ -5,39 +5,53 @@ use saltern_host::words::word;
 use saltern_host::{Args, Host, Looked};
 use serde_json::json;
 
+/// The query for a tablespace's owner, directory and options. [`Object::find`] appends the
+/// comparison with the name.
 const TABLESPACE: &str = "SELECT pg_get_userbyid(spcowner) AS owner, \
                           pg_tablespace_location(oid) AS directory, \
                           spcoptions FROM pg_tablespace WHERE spcname";
 
+/// Checks `postgres_tablespace.present`, and plans to create the tablespace or to change its owner
+/// and options.
+///
+/// Fails if an existing tablespace is in another directory.
 pub(super) fn present(host: &Host, args: &Args) -> Looked {
-    let space = Object::new(host, args, "Tablespace")?;
-    let create = space.statement(
+    let tablespace = Object::new(host, args, "Tablespace")?;
+    let create = tablespace.statement(
         "CREATE",
         &clauses(args, &[("owner", "OWNER", identifier), ("directory", "LOCATION", literal)])?,
     );
-    let row = space.find(host, TABLESPACE)?;
+    let row = tablespace.find(host, TABLESPACE)?;
+
+    // Collect the options that do not have the desired value yet.
     let stored = row.as_ref().and_then(|row| row["spcoptions"].as_array());
     let mut options = Vec::new();
     for (name, value) in args.texts_by_name("options")? {
         let option = format!("{}={}", word("an option", &name, "_")?, word(&name, &value, ".")?);
-        options
-            .extend(stored.is_none_or(|stored| !stored.contains(&json!(option))).then_some(option));
+        if stored.is_none_or(|stored| !stored.contains(&json!(option))) {
+            options.push(option);
+        }
     }
 
-    let set: String =
-        options.iter().map(|option| space.statement("ALTER", &format!("SET ({option})"))).collect();
-    let Some(row) = row else { return space.create(create + &set) };
+    let set_options: String = options
+        .iter()
+        .map(|option| tablespace.statement("ALTER", &format!("SET ({option})")))
+        .collect();
+    let Some(row) = row else { return tablespace.create(create + &set_options) };
+
     check_fixed(args, &row, "directory", |path| path.trim_end_matches('/').into())?;
-    let (mut changes, sql) = alterations(&space, args, &row, &[("owner", "OWNER TO", identifier)])?;
+    let (mut changes, sql) =
+        alterations(&tablespace, args, &row, &[("owner", "OWNER TO", identifier)])?;
     if !options.is_empty() {
         changes["options"] = options.into();
     }
 
-    space.alter(changes, sql + &set)
+    tablespace.alter(changes, sql + &set_options)
 }
 
+/// Checks `postgres_tablespace.absent`, and plans to drop the tablespace if it exists.
 pub(super) fn absent(host: &Host, args: &Args) -> Looked {
-    let space = Object::new(host, args, "Tablespace")?;
-    let sql = space.statement("DROP", "");
-    space.remove(host, TABLESPACE, sql)
+    let tablespace = Object::new(host, args, "Tablespace")?;
+    let sql = tablespace.statement("DROP", "");
+    tablespace.remove(host, TABLESPACE, sql)
 }

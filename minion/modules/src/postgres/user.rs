@@ -1,5 +1,7 @@
-//! `postgres_user.*`. A role and its memberships change in one transaction; attributes that the
-//! state does not name stay.
+//! The states `postgres_user.present` and `postgres_user.absent`.
+//!
+//! A role and its group memberships change in one transaction. Attributes that the state does not
+//! mention keep their values.
 
 use super::password::Password;
 use super::psql::{Object, identifier, literal};
@@ -7,7 +9,8 @@ use saltern_host::words::line;
 use saltern_host::{Args, FunctionError, Host, Looked};
 use serde_json::json;
 
-/// Arguments, their columns in `pg_roles`, and their keywords.
+/// The boolean attributes of a role. Each row has the state argument, the column in `pg_roles`, and
+/// the SQL keyword.
 const ATTRIBUTES: [(&str, &str, &str); 6] = [
     ("createdb", "rolcreatedb", "CREATEDB"),
     ("createroles", "rolcreaterole", "CREATEROLE"),
@@ -17,6 +20,8 @@ const ATTRIBUTES: [(&str, &str, &str); 6] = [
     ("superuser", "rolsuper", "SUPERUSER"),
 ];
 
+/// Checks `postgres_user.present`, and plans to create the role or to update its attributes,
+/// password and groups.
 pub(super) fn present(host: &Host, args: &Args) -> Looked {
     let role = Object::new(host, args, "User")?;
     let valid_until = args.filled_line("valid_until")?;
@@ -27,7 +32,10 @@ pub(super) fn present(host: &Host, args: &Args) -> Looked {
          FROM pg_roles r WHERE rolname"
     );
 
+    // The row is JSON null if the role does not exist, so every given attribute then differs.
     let row = role.find(host, &query)?.unwrap_or_default();
+
+    // Collect the role options that have to change.
     let mut changes = json!({});
     let mut options = String::new();
     for (argument, column, keyword) in ATTRIBUTES {
@@ -47,8 +55,11 @@ pub(super) fn present(host: &Host, args: &Args) -> Looked {
         changes["password"] = true.into();
     }
 
+    // Keep only the groups that the role has not joined yet.
     let mut groups = args.items("groups")?;
-    groups.retain(|group| row["groups"].as_array().is_none_or(|has| !has.contains(&json!(group))));
+    groups.retain(|group| {
+        row["groups"].as_array().is_none_or(|joined| !joined.contains(&json!(group)))
+    });
 
     let mut sql = role.statement(if row.is_null() { "CREATE" } else { "ALTER" }, &options);
     for group in &groups {
@@ -65,11 +76,13 @@ pub(super) fn present(host: &Host, args: &Args) -> Looked {
         return role.create(sql);
     }
 
+    // Empty SQL makes `alter` report that the role is in sync.
     let sql = if changes == json!({}) { String::new() } else { sql };
     role.alter(changes, sql)
 }
 
-/// The hash that has to be stored, if any.
+/// Returns the password hash to store for the role, or `None` if the password does not have to
+/// change. `default_password` applies only to a new role.
 fn new_password(
     host: &Host,
     args: &Args,
@@ -81,7 +94,8 @@ fn new_password(
         return Ok(None);
     };
 
-    // Only a superuser may read this table: `refresh_password` is for the others.
+    // Only a superuser may read `pg_authid`. Other users set `refresh_password`, which skips the
+    // comparison and always stores the password.
     if !is_new && !args.flag("refresh_password", false)? {
         let row =
             role.find(host, "SELECT rolpassword FROM pg_authid WHERE rolname")?.unwrap_or_default();
@@ -92,6 +106,7 @@ fn new_password(
     Ok(Some(password.hash(host)))
 }
 
+/// Checks `postgres_user.absent`, and plans to drop the role if it exists.
 pub(super) fn absent(host: &Host, args: &Args) -> Looked {
     let role = Object::new(host, args, "User")?;
     let sql = role.statement("DROP", "");

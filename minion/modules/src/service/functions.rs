@@ -34,10 +34,12 @@ pub(crate) const FUNCTIONS: &[Function] = &[
     Function::writes("service.unmask", |host, args| mask(host, args, false)),
 ];
 
-fn is(host: &Host, args: &Args, holds: fn(Status) -> bool) -> Outcomes {
-    Ok(json!(holds(status(host, args)?)).into())
+/// Returns, as the function's result, whether the named service's status satisfies `predicate`.
+fn is(host: &Host, args: &Args, predicate: fn(Status) -> bool) -> Outcomes {
+    Ok(json!(predicate(status(host, args)?)).into())
 }
 
+/// Performs `action` on the named service and returns `true`, as Salt does.
 fn act(host: &HostMut, args: &Args, action: Action) -> Outcomes {
     perform(host, args, action).map(|()| json!(true).into())
 }
@@ -46,6 +48,8 @@ fn list(host: &Host, selection: Selection) -> Outcomes {
     Ok(json!(provider(host)?.list(host, selection)?).into())
 }
 
+/// Implements `service.status`. Returns whether the service is running or, if the name is a glob, a
+/// mapping with that answer for each matching service.
 fn running(host: &Host, args: &Args) -> Outcomes {
     let pattern = args.required_text("name")?;
     if !pattern.contains(['*', '?', '[']) {
@@ -54,15 +58,17 @@ fn running(host: &Host, args: &Args) -> Outcomes {
 
     let provider = provider(host)?;
     let glob = Glob::new(&pattern);
+
+    // Skip templates such as `getty@`, and names such as `-.mount` that would be taken for options.
     let is_instance =
         |name: &str| !(name.ends_with('@') || name.contains("@.") || name.starts_with('-'));
     let names = provider
         .list(host, Selection::All)?
         .into_iter()
         .filter(|name| glob.matches(name) && is_instance(name));
-    let each =
+    let statuses =
         names.map(|name| provider.status(host, &name, args).map(|status| (name, status.running)));
-    Ok(each.collect::<Result<Value, _>>()?.into())
+    Ok(statuses.collect::<Result<Value, _>>()?.into())
 }
 
 fn mask(host: &HostMut, args: &Args, masked: bool) -> Outcomes {
@@ -74,6 +80,7 @@ fn masked(host: &Host, args: &Args) -> Outcomes {
     Ok(json!(systemd::is_masked(host, &name(args)?, args.flag("runtime", false)?)).into())
 }
 
+/// Implements `service.show`. Returns the unit's properties, except those that may contain secrets.
 fn show(host: &Host, args: &Args) -> Outcomes {
     let mut properties = systemd::show(host, &name(args)?, None)?;
     properties.retain(|name, _| name != "Environment" && !name.starts_with("SetCredential"));

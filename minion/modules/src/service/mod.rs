@@ -1,8 +1,10 @@
-//! `service.*`: services of systemd and OpenRC.
+//! The `service.*` functions and states, for systemd and OpenRC.
 //!
-//! **Invariants.** A name is one service: paths and patterns, which `systemctl` would take, are
-//! refused. systemd reads changed unit files before a service is acted on, and never because of a
-//! look.
+//! A name always refers to exactly one service. Paths and patterns are rejected, although
+//! `systemctl` would accept them.
+//!
+//! systemd is told to reload changed unit files before an action on a service. A check never causes
+//! such a reload.
 
 mod functions;
 mod openrc;
@@ -15,18 +17,21 @@ pub(crate) use states::STATES;
 use crate::{Args, ArgumentError, FunctionError, Host, HostMut};
 use std::collections::BTreeSet;
 
-/// How a service is doing.
+/// The current status of a service.
 #[derive(Debug, Clone, Copy, Default)]
 struct Status {
+    /// Whether the init system knows the service.
     available: bool,
     running: bool,
-    /// On its way up or down, as between two crashes: neither running nor dead.
+    /// Whether the service is starting or stopping, for example between two crashes. Such a service
+    /// counts as neither running nor dead.
     changing: bool,
-    /// Whether it starts at boot; `None` if it has no such switch, like a static unit.
+    /// Whether the service starts at boot. `None` if it cannot be enabled or disabled, like a
+    /// static systemd unit.
     enabled: Option<bool>,
 }
 
-/// What can be done to a service.
+/// An operation that the init system can perform on a service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Action {
     Start,
@@ -38,7 +43,7 @@ enum Action {
     Disable,
 }
 
-/// Which services a list has.
+/// A filter for listing services.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Selection {
     All,
@@ -47,10 +52,13 @@ enum Selection {
     Running,
 }
 
-/// An init system.
+/// An init system that manages the host's services.
 trait Provider {
+    /// Returns the status of the service `name`.
     fn status(&self, host: &Host, name: &str, args: &Args) -> Result<Status, FunctionError>;
+    /// Returns the names of the services that match `selection`.
     fn list(&self, host: &Host, selection: Selection) -> Result<BTreeSet<String>, FunctionError>;
+    /// Performs `action` on the service `name`.
     fn perform(
         &self,
         host: &HostMut,
@@ -60,6 +68,7 @@ trait Provider {
     ) -> Result<(), FunctionError>;
 }
 
+/// Detects the host's init system. Fails if it is neither OpenRC nor systemd.
 fn provider(host: &Host) -> Result<&'static dyn Provider, FunctionError> {
     if host.is_file("/run/openrc/softlevel") {
         Ok(&openrc::OpenRc)
@@ -72,15 +81,18 @@ fn provider(host: &Host) -> Result<&'static dyn Provider, FunctionError> {
     }
 }
 
+/// Returns the `name` argument. Fails if it contains characters that a service name cannot have.
 fn name(args: &Args) -> Result<String, ArgumentError> {
     args.word("name", r".-_:@\")
 }
 
+/// Returns the status of the service that `args` names.
 fn status(host: &Host, args: &Args) -> Result<Status, FunctionError> {
     let name = name(args)?;
     provider(host)?.status(host, &name, args)
 }
 
+/// Performs `action` on the service that `args` names.
 fn perform(host: &HostMut, args: &Args, action: Action) -> Result<(), FunctionError> {
     let name = name(args)?;
     provider(host)?.perform(host, &name, action, args)

@@ -1,11 +1,12 @@
-//! OpenRC, through `rc-service` and `rc-update`.
+//! Manages OpenRC services through `rc-service` and `rc-update`.
 
 use super::{Action, Provider, Selection, Status};
 use crate::words::word;
 use crate::{Args, FunctionError, Host, HostMut};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Exit codes of `status` for a service that is stopping, starting, inactive or has crashed.
+/// The exit codes of `rc-service NAME status` for a service that is stopping, starting, inactive or
+/// crashed.
 const UNSETTLED: [i32; 4] = [4, 8, 16, 32];
 
 pub(super) struct OpenRc;
@@ -35,7 +36,7 @@ impl Provider for OpenRc {
     fn list(&self, host: &Host, selection: Selection) -> Result<BTreeSet<String>, FunctionError> {
         let mut selected = BTreeSet::new();
         for (name, levels) in runlevels(host)? {
-            let fits = match selection {
+            let is_selected = match selection {
                 Selection::All => true,
                 Selection::Enabled => !levels.is_empty(),
                 Selection::Disabled => levels.is_empty(),
@@ -44,7 +45,9 @@ impl Provider for OpenRc {
                     host.symlink_metadata(format!("/run/openrc/started/{name}"))?.is_some()
                 }
             };
-            selected.extend(fits.then_some(name));
+            if is_selected {
+                selected.insert(name);
+            }
         }
 
         Ok(selected)
@@ -58,19 +61,25 @@ impl Provider for OpenRc {
         args: &Args,
     ) -> Result<(), FunctionError> {
         let service = |verb: &str| host.tool("rc-service").args([name, verb]);
-        let named = args.items("runlevels")?;
-        let named: Vec<String> =
-            named.iter().map(|level| word("a runlevel", level, "-_")).collect::<Result<_, _>>()?;
+        let requested_levels = args.items("runlevels")?;
+        let requested_levels: Vec<String> = requested_levels
+            .iter()
+            .map(|level| word("a runlevel", level, "-_"))
+            .collect::<Result<_, _>>()?;
+
         let program = match action {
-            // OpenRC declines to start a service that has crashed.
+            // OpenRC refuses to start a crashed service, so such a service is restarted instead.
             Action::Start if !self.status(host, name, args)?.changing => service("start"),
             Action::Start | Action::Restart => service("restart"),
             Action::Stop => service("stop"),
             Action::Reload | Action::ForceReload => service("reload"),
-            Action::Enable => host.tool("rc-update add").arg(name).args(named),
+            Action::Enable => host.tool("rc-update add").arg(name).args(requested_levels),
             Action::Disable => {
+                // Remove the service from the requested runlevels, or from all if none is given.
                 let mut levels = runlevels(host)?.remove(name).unwrap_or_default();
-                levels.retain(|level| named.is_empty() || named.contains(level));
+                levels.retain(|level| {
+                    requested_levels.is_empty() || requested_levels.contains(level)
+                });
                 if levels.is_empty() {
                     return Ok(());
                 }
@@ -82,7 +91,7 @@ impl Provider for OpenRc {
     }
 }
 
-/// Every service with the runlevels that it is in.
+/// Returns every service, mapped to the runlevels in which it is enabled.
 fn runlevels(host: &Host) -> Result<BTreeMap<String, Vec<String>>, FunctionError> {
     let output = host.output(&host.tool("rc-update --verbose show"))?;
     let rows = output.lines().filter_map(|line| line.split_once('|'));

@@ -1,5 +1,7 @@
-//! The states `service.*`. A service that is not there yet fails in the act: an earlier state may
-//! bring it.
+//! The `service.*` states.
+//!
+//! A missing service fails only when the state is applied, not when it is checked. In a dry run, an
+//! earlier state that would install the service has not run.
 
 use super::{Action, name, perform, status, systemd};
 use crate::{Args, Found, FunctionError, Host, HostMut, Looked, State, StateResult, parameters};
@@ -56,23 +58,31 @@ pub(crate) const STATES: &[State] = &[
     },
 ];
 
-fn running(host: &Host, args: &Args, wanted: bool) -> Looked {
+/// Checks `service.running` (if `should_run` is true) or `service.dead`, and plans to unmask, start
+/// or stop, and enable or disable the service as needed.
+fn running(host: &Host, args: &Args, should_run: bool) -> Looked {
+    // Reject invalid arguments during the check, before anything changes.
     args.refuse("enabled", "the parameter is called enable")?;
     args.seconds("init_delay")?;
     let name = name(args)?;
     let enable = args.optional_flag("enable")?;
-    let found = status(host, args)?;
-    if !found.available && !found.running {
-        return unavailable(host, &name, wanted.then_some("started"));
+
+    let current = status(host, args)?;
+    if !current.available && !current.running {
+        return unavailable(host, &name, should_run.then_some("started"));
     }
 
-    let switch = enable.filter(|enable| found.enabled == Some(!enable));
+    // Work out what has to change. `new_enabled` is set only if the boot setting differs.
+    let new_enabled = enable.filter(|enable| current.enabled == Some(!enable));
     let masks = systemd::masks_to_lift(host, &name, args)?;
-    let moves = found.running != wanted || found.changing;
-    let (state, action) = if wanted { ("running", Action::Start) } else { ("dead", Action::Stop) };
-    let foretold = match (moves, switch) {
+    let must_start_or_stop = current.running != should_run || current.changing;
+    let (state, action) =
+        if should_run { ("running", Action::Start) } else { ("dead", Action::Stop) };
+
+    // Choose the comment for a dry run.
+    let predicted_comment = match (must_start_or_stop, new_enabled) {
         (true, _) => {
-            format!("Service {name} is set to {}", if wanted { "start" } else { "be killed" })
+            format!("Service {name} is set to {}", if should_run { "start" } else { "be killed" })
         }
         (false, Some(enable)) => format!("Service {name} set to be {}", boot(enable).1),
         (false, None) if masks.is_empty() => {
@@ -81,45 +91,53 @@ fn running(host: &Host, args: &Args, wanted: bool) -> Looked {
         (false, None) => format!("Service {name} would be unmasked"),
     };
 
-    let state = if moves { state } else { "in the desired state" };
-    let done = match (switch, enable) {
+    // Choose the comment for a real run.
+    let state = if must_start_or_stop { state } else { "in the desired state" };
+    let applied_comment = match (new_enabled, enable) {
         (Some(enable), _) => format!("Service {name} has been {}, and is {state}", boot(enable).1),
-        _ if !moves => format!("Service {name} was unmasked"),
+        _ if !must_start_or_stop => format!("Service {name} was unmasked"),
         (None, Some(enable)) => {
             format!("Service {name} is already {}, and is {state}", boot(enable).1)
         }
-        (None, None) if wanted => format!("Started service {name}"),
+        (None, None) if should_run => format!("Started service {name}"),
         (None, None) => format!("Service {name} was killed"),
     };
 
-    let changes = json!({&name: wanted || switch.is_some()});
+    let changes = json!({&name: should_run || new_enabled.is_some()});
     let args = args.clone();
-    Found::differs(StateResult::new(foretold, changes.clone()), move |host| {
-        masks
-            .into_iter()
-            .try_for_each(|runtime| systemd::set_masked(host, &name, false, runtime))?;
-        if moves {
+    Found::differs(StateResult::new(predicted_comment, changes.clone()), move |host| {
+        for runtime in masks {
+            systemd::set_masked(host, &name, false, runtime)?;
+        }
+        if must_start_or_stop {
             perform_and_wait(host, &args, action)?;
         }
+        if let Some(enable) = new_enabled {
+            perform(host, &args, boot(enable).0)?;
+        }
 
-        switch.map(|enable| perform(host, &args, boot(enable).0)).transpose()?;
-        if moves && !args.flag("no_block", false)? && status(host, &args)?.running != wanted {
-            let verb = if wanted { "start" } else { "die" };
+        // Verify that the service really started or stopped, unless the state does not wait.
+        if must_start_or_stop
+            && !args.flag("no_block", false)?
+            && status(host, &args)?.running != should_run
+        {
+            let verb = if should_run { "start" } else { "die" };
             return Err(FunctionError::Failed(format!(
                 "Service {name} failed to {verb}: its log says why"
             )));
         }
 
-        Ok(StateResult::new(done, changes))
+        Ok(StateResult::new(applied_comment, changes))
     })
 }
 
+/// Plans the reaction of `service.running` to a watched change. A running service is restarted or
+/// reloaded, and a stopped service is started.
 fn restarted(host: &Host, args: &Args) -> Looked {
-    let (action, done) = match (
-        status(host, args)?.running,
-        args.flag("reload", false)?,
-        args.flag("force", false)?,
-    ) {
+    let is_running = status(host, args)?.running;
+    let reload = args.flag("reload", false)?;
+    let force = args.flag("force", false)?;
+    let (action, done) = match (is_running, reload, force) {
         (false, ..) => (Action::Start, "started"),
         (true, true, true) => (Action::ForceReload, "forcefully reloaded"),
         (true, true, false) => (Action::Reload, "reloaded"),
@@ -137,14 +155,18 @@ fn restarted(host: &Host, args: &Args) -> Looked {
     )
 }
 
-fn enabled(host: &Host, args: &Args, wanted: bool) -> Looked {
+/// Checks `service.enabled` (if `enable` is true) or `service.disabled`, and plans to change
+/// whether the service starts at boot.
+fn enabled(host: &Host, args: &Args, enable: bool) -> Looked {
     let name = name(args)?;
-    let found = status(host, args)?;
-    let (action, state) = boot(wanted);
-    if !found.available {
-        return unavailable(host, &name, wanted.then_some(state));
+    let current = status(host, args)?;
+    let (action, state) = boot(enable);
+    if !current.available {
+        return unavailable(host, &name, enable.then_some(state));
     }
-    if found.enabled != Some(!wanted) {
+
+    // A service without a boot setting, such as a static unit, satisfies both states.
+    if current.enabled != Some(!enable) {
         return Found::as_wanted(format!(
             "Service {name} is already {state}, and is in the desired state"
         ));
@@ -164,27 +186,32 @@ fn enabled(host: &Host, args: &Args, wanted: bool) -> Looked {
     )
 }
 
-fn masked(host: &Host, args: &Args, wanted: bool) -> Looked {
+/// Checks `service.masked` (if `mask` is true) or `service.unmasked`, and plans to change the
+/// unit's mask.
+fn masked(host: &Host, args: &Args, mask: bool) -> Looked {
     let name = name(args)?;
     let runtime = args.flag("runtime", false)?;
     let prefix = if runtime { "runtime " } else { "" };
-    let state = format!("{prefix}{}", if wanted { "masked" } else { "unmasked" });
-    if systemd::is_masked(host, &name, runtime) == wanted {
+    let state = format!("{prefix}{}", if mask { "masked" } else { "unmasked" });
+    if systemd::is_masked(host, &name, runtime) == mask {
         return Found::as_wanted(format!("Service {name} is already {state}"));
     }
 
-    let changes = json!({format!("{prefix}masked"): {"old": !wanted, "new": wanted}});
+    let changes = json!({format!("{prefix}masked"): {"old": !mask, "new": mask}});
     Found::differs(
         StateResult::new(format!("Service {name} would be {state}"), changes.clone()),
         move |host| {
-            systemd::set_masked(host, &name, wanted, runtime)?;
+            systemd::set_masked(host, &name, mask, runtime)?;
             Ok(StateResult::new(format!("Service {name} was {state}"), changes))
         },
     )
 }
 
-/// A service that does not exist is as dead and as disabled as can be; `goal` is what else it was
-/// meant to become.
+/// Returns the check result for a service that does not exist.
+///
+/// `goal` is `None` if the state wants the service dead or disabled, which a missing service
+/// already is. Otherwise `goal` is "started" or "enabled". Then a dry run predicts that change, and
+/// applying the state fails.
 fn unavailable(host: &Host, name: &str, goal: Option<&str>) -> Looked {
     let is_script = host.has_systemd()
         && host.is_file(format!("/etc/init.d/{}", name.trim_end_matches(".service")));
@@ -194,19 +221,23 @@ fn unavailable(host: &Host, name: &str, goal: Option<&str>) -> Looked {
         ""
     };
     let message = format!("The named service {name} is not available{remedy}");
+
     let Some(goal) = goal else { return Found::as_wanted(message) };
-    let foretold = format!(
+    let predicted_comment = format!(
         "Service {name} not present; if created in this state run, it would have been {goal}"
     );
-    Found::differs(StateResult::new(foretold, json!({name: true})), |_| {
+    Found::differs(StateResult::new(predicted_comment, json!({name: true})), |_| {
         Err(FunctionError::Failed(message))
     })
 }
 
+/// Returns the action that enables or disables a service at boot, and the word for its result in
+/// comments.
 fn boot(enable: bool) -> (Action, &'static str) {
     if enable { (Action::Enable, "enabled") } else { (Action::Disable, "disabled") }
 }
 
+/// Performs `action` on the service, then sleeps for the state's `init_delay`.
 fn perform_and_wait(host: &HostMut, args: &Args, action: Action) -> Result<(), FunctionError> {
     perform(host, args, action)?;
     host.sleep(args.seconds("init_delay")?.unwrap_or_default())

@@ -1,10 +1,11 @@
-//! systemd, through `systemctl`.
+//! Manages systemd services through `systemctl`.
 
 use super::{Action, Provider, Selection, Status};
 use crate::{Args, FunctionError, Host, HostMut};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
+/// The suffixes that mark a name as a full systemd unit name.
 const UNIT_TYPES: [&str; 11] = [
     "service",
     "socket",
@@ -23,17 +24,18 @@ pub(super) struct Systemd;
 
 impl Provider for Systemd {
     fn status(&self, host: &Host, name: &str, _: &Args) -> Result<Status, FunctionError> {
-        let shown = show(host, name, Some("LoadState,ActiveState,UnitFileState"))?;
-        let property = |name: &str| shown.get(name).map_or("", String::as_str);
+        let properties = show(host, name, Some("LoadState,ActiveState,UnitFileState"))?;
+        let property = |name: &str| properties.get(name).map_or("", String::as_str);
         let is_script = host.is_file(format!("/etc/init.d/{}", name.trim_end_matches(".service")));
         let is_loaded = !matches!(property("LoadState"), "" | "not-found");
 
-        // What systemd has in memory may be older than the files.
+        // Ask `is-enabled`, which reads the unit files. The properties in systemd's memory may be
+        // older.
         let on_disk = host.query(&host.tool("systemctl is-enabled").arg(unit(name)))?.stdout;
         let file_state = if on_disk == "alias" { property("UnitFileState") } else { &on_disk };
 
-        // `is-enabled` also answers for an init script. As in Salt, that counts only once systemd
-        // has made a unit of it.
+        // `is-enabled` also reports on SysV init scripts. As in Salt, a script counts as available
+        // only after systemd has generated a unit for it.
         let has_unit_file = if is_script {
             host.is_file(format!("/etc/systemd/system/{}", unit(name)))
         } else {
@@ -76,8 +78,9 @@ impl Provider for Systemd {
             set_masked(host, name, false, runtime)?;
         }
 
-        let shown = show(host, name, Some("Id,LoadState,NeedDaemonReload"))?;
-        if shown.values().any(|value| value == "yes" || value == "not-found") {
+        // Reload the unit files if they have changed, or if systemd has not seen this unit yet.
+        let properties = show(host, name, Some("Id,LoadState,NeedDaemonReload"))?;
+        if properties.values().any(|value| value == "yes" || value == "not-found") {
             reload_units(host)?;
         }
 
@@ -94,20 +97,21 @@ impl Provider for Systemd {
                 Action::Disable => "disable",
             });
 
-        // A unit cannot be enabled by its alias.
-        host.run(&systemctl.arg(shown.get("Id").cloned().unwrap_or_else(|| unit(name))))?
+        // Use the unit's real name, because a unit cannot be enabled by its alias.
+        host.run(&systemctl.arg(properties.get("Id").cloned().unwrap_or_else(|| unit(name))))?
             .checked()
             .map(drop)
     }
 }
 
-/// The named properties of a unit, or all.
+/// Returns the properties of the unit `name`, as printed by `systemctl show`. `properties` is a
+/// comma-separated list of the properties to return, and `None` returns all.
 pub(super) fn show(
     host: &Host,
     name: &str,
     properties: Option<&str>,
 ) -> Result<BTreeMap<String, String>, FunctionError> {
-    // A template has files only; systemctl refuses to show it.
+    // A template unit exists only as a file, and `systemctl` refuses to show it.
     if unit(name).contains("@.") {
         return Ok(BTreeMap::new());
     }
@@ -122,15 +126,19 @@ pub(super) fn show(
         .collect())
 }
 
+/// Makes systemd read all unit files again.
 pub(super) fn reload_units(host: &HostMut) -> Result<(), FunctionError> {
     host.run(&host.tool("systemctl daemon-reload"))?.checked().map(drop)
 }
 
+/// Returns whether the unit is masked, either until the next boot (if `runtime` is true) or
+/// permanently.
 pub(super) fn is_masked(host: &Host, name: &str, runtime: bool) -> bool {
     let link = format!("/{}/systemd/system/{}", if runtime { "run" } else { "etc" }, unit(name));
     host.link(link).is_some_and(|target| target == Path::new("/dev/null"))
 }
 
+/// Masks or unmasks the unit. `runtime` selects the mask that lasts until the next boot.
 pub(super) fn set_masked(
     host: &HostMut,
     name: &str,
@@ -141,20 +149,21 @@ pub(super) fn set_masked(
     host.run(&systemctl.args(runtime.then_some("--runtime")).arg(unit(name)))?.checked().map(drop)
 }
 
-/// The masks that are there although `unmask` or `unmask_runtime` is set; for each, whether it is
-/// the runtime one.
+/// Returns the unit's existing masks that the arguments `unmask` and `unmask_runtime` ask to
+/// remove. In the result, `true` means the runtime mask and `false` for the permanent mask.
 pub(super) fn masks_to_lift(
     host: &Host,
     name: &str,
     args: &Args,
 ) -> Result<Vec<bool>, FunctionError> {
-    let asked = [
+    let requested = [
         args.flag("unmask", false)?.then_some(false),
         args.flag("unmask_runtime", false)?.then_some(true),
     ];
-    Ok(asked.into_iter().flatten().filter(|runtime| is_masked(host, name, *runtime)).collect())
+    Ok(requested.into_iter().flatten().filter(|runtime| is_masked(host, name, *runtime)).collect())
 }
 
+/// Returns the full unit name, appending `.service` if `name` has no unit suffix.
 fn unit(name: &str) -> String {
     let has_type = name.rsplit_once('.').is_some_and(|(_, end)| UNIT_TYPES.contains(&end));
     if has_type { name.into() } else { format!("{name}.service") }

@@ -1,4 +1,4 @@
-//! `test.*`: whether a minion answers, and what it makes of its arguments.
+//! The `test.*` functions, which check that a minion responds and show how it parses arguments.
 
 mod states;
 
@@ -34,6 +34,7 @@ fn fail(_: &Context, args: &Args) -> Outcomes {
     Ok(Returned { value, retcode: 1 })
 }
 
+/// Implements `test.false`, which returns `false` with exit code 1.
 fn no(_: &Context, _: &Args) -> Outcomes {
     Ok(Returned { value: json!(false), retcode: 1 })
 }

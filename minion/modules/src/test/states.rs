@@ -1,5 +1,5 @@
-//! States that touch nothing: to try requisites with, to show a message, to stop a run whose pillar
-//! is incomplete.
+//! The `test.*` states, which never change the host. They are used to try out requisites, to show a
+//! message, or to stop a run whose pillar is incomplete.
 
 use crate::{
     Args, ArgumentError, Change, Found, FunctionError, Host, Look, Looked, State, StateResult,
@@ -64,22 +64,28 @@ pub(crate) const STATES: &[State] = &[
     }),
 ];
 
-const fn state(name: &'static str, doc: &'static str, look: Look) -> State {
-    State { name, doc, parameters: parameters!("name, **kwargs"), look, watch: Some(watch) }
+/// Defines a test state that accepts any keyword argument and uses the common `watch` handler.
+const fn state(name: &'static str, doc: &'static str, check: Look) -> State {
+    State { name, doc, parameters: parameters!("name, **kwargs"), look: check, watch: Some(watch) }
 }
 
+/// Returns the state's `comment` argument, or `default` if there is none.
 fn comment(args: &Args, default: &str) -> String {
     args.get("comment").map_or_else(|| default.into(), python::text)
 }
 
+/// Returns the fake `changes` mapping that Salt's test states report.
 fn pretended() -> Value {
     json!({"testing": {"old": "Unchanged", "new": "Something pretended to change"}})
 }
 
-fn pretend(foretold: StateResult, report: StateResult) -> Looked {
-    Ok(Found::Differs(Change::new(foretold, |_| Ok(report))))
+/// Returns a check result that reports `predicted` in a dry run and `applied` in a real run,
+/// without doing anything.
+fn pretend(predicted: StateResult, applied: StateResult) -> Looked {
+    Ok(Found::Differs(Change::new(predicted, |_| Ok(applied))))
 }
 
+/// Handles a watched change by reporting the requisites that changed.
 fn watch(_: &Host, args: &Args) -> Looked {
     let changes =
         json!({"Requisites with changes": args.plumbing("__reqs__").unwrap_or(&json!([]))});
@@ -88,25 +94,38 @@ fn watch(_: &Host, args: &Args) -> Looked {
     pretend(report.clone(), report)
 }
 
+/// Implements `test.configurable_test_state`, which reports the result, changes and comment that
+/// its arguments specify.
 fn configurable(host: &Host, args: &Args) -> Looked {
-    let coins = blake3::hash(&host.context.clock.wall_unix_micros().to_le_bytes());
-    let flag = |name: &str, coin: usize| match args.get(name).and_then(Value::as_str) {
-        Some(word) if word.eq_ignore_ascii_case("random") => Ok(coins.as_bytes()[coin] < 128),
+    // `changes` and `result` may be "Random". A hash of the time provides one random byte for each.
+    let random_bytes = blake3::hash(&host.context.clock.wall_unix_micros().to_le_bytes());
+    let flag = |name: &str, byte_index: usize| match args.get(name).and_then(Value::as_str) {
+        Some(word) if word.eq_ignore_ascii_case("random") => {
+            Ok(random_bytes.as_bytes()[byte_index] < 128)
+        }
         _ => args.flag(name, true),
     };
     let changes = flag("changes", 0)?;
     let result = flag("result", 1)?;
+
     let report = StateResult::new(comment(args, ""), if changes { pretended() } else { json!({}) });
     let report = StateResult { result: Some(result), warnings: args.texts("warnings")?, ..report };
-    let fails = !result && args.flag("allow_test_mode_failure", false)?;
-    let result = if fails { Some(false) } else { (!changes).then_some(true) };
+
+    // A dry run reports a failure only if the state allows that. Otherwise its result is `None` if
+    // there would be changes, and success if not.
+    let fails_in_dry_run = !result && args.flag("allow_test_mode_failure", false)?;
+    let result = if fails_in_dry_run { Some(false) } else { (!changes).then_some(true) };
     pretend(
         StateResult { result, comment: comment(args, "This is a test"), ..report.clone() },
         report,
     )
 }
 
+/// Implements `test.check_pillar`. Fails if a listed pillar key is missing or has the wrong type,
+/// or if the state lists no key.
 fn check_pillar(host: &Host, args: &Args) -> Looked {
+    // Each row has the state argument, Python's name for the type, and the test for that type. In
+    // Python, a boolean is also an integer.
     let checks = [
         ("present", "None", (|_| true) as fn(&Value) -> bool),
         ("boolean", "<class 'bool'>", Value::is_boolean),
@@ -118,14 +137,14 @@ fn check_pillar(host: &Host, args: &Args) -> Looked {
 
     let mut failed = String::new();
     let mut passed = String::new();
-    for (argument, kind, fits) in checks {
+    for (argument, type_name, has_type) in checks {
         for key in args.texts(argument)? {
             match host.tree().pillar(&key, ":")? {
                 value if value.is_null() => {
                     failed += &format!("Pillar key \"{key}\" is missing.\n")
                 }
-                value if fits(&value) => passed += &format!("- {key} ({kind})\n"),
-                _ => failed += &format!("Pillar key \"{key}\" is not {kind}.\n"),
+                value if has_type(&value) => passed += &format!("- {key} ({type_name})\n"),
+                _ => failed += &format!("Pillar key \"{key}\" is not {type_name}.\n"),
             }
         }
     }
@@ -134,9 +153,9 @@ fn check_pillar(host: &Host, args: &Args) -> Looked {
         return Err(ArgumentError("it names no key to check".into()).into());
     }
 
-    let is_shown = args.flag("verbose", false)? && !passed.is_empty();
+    let show_passed = args.flag("verbose", false)? && !passed.is_empty();
     let passed =
-        if is_shown { format!("Those keys passed the check:\n{passed}") } else { String::new() };
+        if show_passed { format!("Those keys passed the check:\n{passed}") } else { String::new() };
     if failed.is_empty() {
         Found::as_wanted(passed)
     } else {

@@ -1,4 +1,4 @@
-//! What the tests share.
+//! Helpers that all module tests share.
 
 use crate::files::sandbox::allows;
 use saltern_modules::Context;
@@ -7,7 +7,7 @@ use std::process::{Command, Output};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A clock that stands at noon of 1 June 2026.
+/// A clock that is fixed at noon on 1 June 2026.
 struct Stopped;
 
 impl Clock for Stopped {
@@ -20,7 +20,7 @@ impl Clock for Stopped {
     }
 }
 
-/// The minion `web-1`, without grains.
+/// Returns the context of a minion named `web-1` that has no grains.
 pub fn context() -> Context {
     let id = "web-1".parse().expect("an id");
     Context {
@@ -32,10 +32,13 @@ pub fn context() -> Context {
     }
 }
 
-/// Set for a test that runs itself again in another process.
+/// The environment variable that is set in the child process when a test reruns itself.
 pub const INNER: &str = "SALTERN_TEST_INNER";
 
-/// Runs the current test again behind `prefix`, a line of shell, with `value` in [`INNER`].
+/// Runs the current test again in a child process and returns its output.
+///
+/// `prefix` is shell code that is placed before the test command, such as `unshare -Urm`. The child
+/// receives `value` in the environment variable [`RERUN_VAR`].
 pub fn again(prefix: &str, value: &str) -> Output {
     let program = std::env::current_exe().expect("a program");
     let thread = std::thread::current();
@@ -47,15 +50,20 @@ pub fn again(prefix: &str, value: &str) -> Output {
     command.env(INNER, value).output().expect("sh")
 }
 
-/// Whether the current test has mounts of its own. If not, it is run again with them, and has
-/// passed there.
+/// Returns whether the current test runs in its own mount namespace, where it may mount file
+/// systems.
+///
+/// In the original process, this function reruns the test in a new namespace, asserts that it
+/// passed, and returns `false`. The caller must then return. If the machine does not allow
+/// namespaces, the test is skipped.
 pub fn may_mount() -> bool {
-    let is_inner = std::env::var_os(INNER).is_some();
-    if !is_inner && allows("unshare -Urm mount -t tmpfs none /tmp") {
+    let is_rerun = std::env::var_os(INNER).is_some();
+    if !is_rerun && allows("unshare -Urm mount -t tmpfs none /tmp") {
         let output = again("unshare -Urm", "");
-        let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-        println!("{said}");
-        assert!(said.contains("ok. 1 passed"));
+        let printed =
+            String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        println!("{printed}");
+        assert!(printed.contains("ok. 1 passed"));
     }
-    is_inner
+    is_rerun
 }

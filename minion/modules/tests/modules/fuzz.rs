@@ -1,8 +1,10 @@
-//! Whatever stands in a file that states edit, and whatever a server or a program answers, nothing
-//! panics; and an edit comes to rest.
+//! Fuzz tests for the parsers inside states.
 //!
-//! The minion speaks no protocol of a database itself: it reads what `psql`, `mysql` and `curl`
-//! print.
+//! No state may panic, whatever the content of the file that it edits or the output of the program
+//! that it calls. Every edit must also converge, so that repeating it changes nothing.
+//!
+//! The minion implements no database protocol itself. It only parses the output of `psql`, `mysql`
+//! and `curl`, so the tests fuzz that output.
 
 use crate::common::context;
 use crate::files::sandbox::Sandbox;
@@ -12,16 +14,18 @@ use saltern_wire::fuzz;
 use serde_json::{Value, json};
 use std::rc::Rc;
 
-/// Applies each state to a file with `bytes`, and says whether all succeeded. After `runs` runs one
-/// has nothing more to do.
+/// Writes `bytes` to `file`, applies each of `states` to it `runs` times, and returns whether all
+/// runs succeeded.
+///
+/// Panics if a state succeeded but a further dry run still finds something to change.
 fn edit(host: &Sandbox, file: &str, bytes: &[u8], runs: usize, states: &Value) -> bool {
     std::fs::write(host.real(file), bytes).expect("written");
     states.as_object().expect("a mapping").iter().all(|(state, arguments)| {
         let succeeded = (0..runs).all(|_| host.run(state, arguments, false).result == Some(true));
-        // Of several carriage returns at the end of a line, each edit takes one.
+        // Skip inputs with carriage returns. If a line ends in several, each edit removes only one.
         if succeeded && !bytes.contains(&b'\r') {
-            let again = host.run(state, arguments, true);
-            assert_eq!(again.result, Some(true), "{state}: {again:?}");
+            let dry_run = host.run(state, arguments, true);
+            assert_eq!(dry_run.result, Some(true), "{state}: {dry_run:?}");
         }
         succeeded
     })
@@ -31,7 +35,13 @@ fn edit(host: &Sandbox, file: &str, bytes: &[u8], runs: usize, states: &Value) -
 fn fuzz_fstab() {
     let host = host("Debian", "echo 'exit 1' > usr/bin/findmnt; chmod +x usr/bin/*");
     let states = json!({
-        "mount.mounted": {"name": "/mnt/a b", "device": "/dev/b", "fstype": "xfs", "opts": "ro", "mount": false},
+        "mount.mounted": {
+            "name": "/mnt/a b",
+            "device": "/dev/b",
+            "fstype": "xfs",
+            "opts": "ro",
+            "mount": false,
+        },
         "mount.unmounted": {"name": "/tmp", "persist": true},
     });
     fuzz!("fstab", |bytes: &[u8]| edit(&host, "/etc/fstab", bytes, 1, &states));
@@ -42,6 +52,8 @@ fn fuzz_crontab() {
     let script = r#"echo "[ \$3 = -l ] && exec cat $PWD/tab; exec cat > $PWD/tab" > usr/bin/crontab; chmod +x usr/bin/*"#;
     let host = host("Debian", script);
     let states = json!({"cron.present": {"name": "new", "minute": "random", "identifier": "one"}});
+
+    // The first identifier has no job below it. The edit must not take over the other job.
     let orphaned = "# Lines below here are managed by Salt, do not edit\n\
                     # SALT_CRON_IDENTIFIER:one\n\
                     # SALT_CRON_IDENTIFIER:two\n\
@@ -50,7 +62,7 @@ fn fuzz_crontab() {
 
     host.sh("grep -x '@daily other' tab");
     fuzz!("crontab", |bytes: &[u8]| {
-        // Of several jobs with the same identifier, each run changes one.
+        // If several jobs have the same identifier, each run changes only one of them.
         let runs = String::from_utf8_lossy(bytes).matches("SALT_CRON_IDENTIFIER").count().max(1);
         edit(&host, "/tab", bytes, runs, &states)
     });
@@ -60,16 +72,20 @@ fn fuzz_crontab() {
 fn fuzz_ini() {
     let host = host("Debian", "");
     let states = json!({
-        "ini.options_present": {"name": "/f", "sections": {"top": 2, "main": {"port": 2, "off": "a\nb"}}},
+        "ini.options_present": {
+            "name": "/f",
+            "sections": {"top": 2, "main": {"port": 2, "off": "a\nb"}},
+        },
         "ini.sections_absent": {"name": "/f", "sections": ["other"]},
     });
 
-    // Options lose their indentation, as in Salt. An indented line that is no option then continues
-    // a value, until the second run.
+    // As in Salt, the first run removes the indentation of options. An indented line that is not an
+    // option then becomes the continuation of a value, so the file needs a second run to converge.
     fuzz!("ini", |bytes: &[u8]| edit(&host, "/f", bytes, 2, &states));
 }
 
-/// An input is the name of a file, and from the second line on its content.
+/// Fuzzes the states that edit system configuration files. The first line of an input is the file's
+/// path, and the rest is its content.
 #[test]
 fn fuzz_settings() {
     let host = host(
@@ -80,13 +96,19 @@ fn fuzz_settings() {
 
     let repository = json!({"pkgrepo.absent": {"name": "deb http://example.org/a stable main"}});
     let files = json!({
-        "/etc/hosts": {"host.present": {"name": "a", "ip": "::2", "clean": true}, "host.only": {"name": "::1", "hostnames": "c"}},
+        "/etc/hosts": {
+            "host.present": {"name": "a", "ip": "::2", "clean": true},
+            "host.only": {"name": "::1", "hostnames": "c"},
+        },
         "/etc/aliases": {"alias.present": {"name": "a", "target": "e"}},
         "/etc/modules": {"kmod.absent": {"name": "dm-crypt", "persist": true}},
         "/etc/sysctl.conf": {"sysctl.present": {"name": "vm.a", "value": 2}},
         "/etc/ssh/ssh_known_hosts": {"ssh_known_hosts.absent": {"name": "a"}},
-        "/.ssh/authorized_keys": {"ssh_auth.manage": {"name": "a", "user": "ada", "ssh_keys": ["AAAA", "CCCC"]}},
-        "/etc/apt/sources.list": repository, "/etc/apt/sources.list.d/a.sources": repository,
+        "/.ssh/authorized_keys": {
+            "ssh_auth.manage": {"name": "a", "user": "ada", "ssh_keys": ["AAAA", "CCCC"]},
+        },
+        "/etc/apt/sources.list": repository,
+        "/etc/apt/sources.list.d/a.sources": repository,
     });
 
     fuzz!("settings", |bytes: &[u8]| {
@@ -97,7 +119,9 @@ fn fuzz_settings() {
     });
 }
 
-/// The entry that the first line names, and the other lines.
+/// Uses the first line of the fuzz input `bytes` as a key into the mapping `entries`.
+///
+/// Returns the key, its value, and the rest of the input. Returns `None` if there is no such key.
 fn choose<'a>(entries: &'a Value, bytes: &'a [u8]) -> Option<(&'a str, &'a Value, &'a [u8])> {
     let mut entries = entries.as_object()?.iter();
     entries.find_map(|(name, entry)| {
@@ -105,7 +129,8 @@ fn choose<'a>(entries: &'a Value, bytes: &'a [u8]) -> Option<(&'a str, &'a Value
     })
 }
 
-/// A host whose programs print the next of the prepared answers.
+/// Creates a sandbox in which tools such as `psql` are stubs. Each call of a stub prints the next
+/// numbered file in `/answers`.
 fn answering_host() -> Sandbox {
     host(
         "Debian",
@@ -115,13 +140,17 @@ fn answering_host() -> Sandbox {
     )
 }
 
-/// Says whether the look has understood the answers, between which stand lines of `--`.
-fn look(sandbox: &Sandbox, state: &str, arguments: &Value, answers: &[u8]) -> bool {
+/// Dry-runs `state` while the stub tools print `outputs`, one per call. Lines of `--` separate the
+/// outputs.
+///
+/// Returns whether the state could parse them, meaning that it neither failed nor left its result
+/// pending.
+fn look(sandbox: &Sandbox, state: &str, arguments: &Value, outputs: &[u8]) -> bool {
     let host = HostMut::new(context(), sandbox.real(""), Rc::new(NoTree));
     host.remove("/answers").and_then(|()| host.create_dirs("/answers")).expect("emptied");
     std::fs::write(sandbox.real("/turn"), "0\n").expect("written");
-    for (turn, answer) in String::from_utf8_lossy(answers).split("\n--\n").enumerate() {
-        std::fs::write(sandbox.real(&format!("/answers/{turn}")), answer).expect("written");
+    for (index, output) in String::from_utf8_lossy(outputs).split("\n--\n").enumerate() {
+        std::fs::write(sandbox.real(&format!("/answers/{index}")), output).expect("written");
     }
 
     let report = find_state(state).expect("a state").run(
@@ -132,24 +161,54 @@ fn look(sandbox: &Sandbox, state: &str, arguments: &Value, answers: &[u8]) -> bo
     report.result != Some(false) && report.changes["pending"].is_null()
 }
 
-/// An input is the name of a state function, and from the second line on the answers to its look.
+/// Builds a fuzz target that feeds tool output to the given `states`, a mapping from state function
+/// to arguments. The first line of an input names the state function, and the rest is the output of
+/// the tools that its check calls.
 fn answers_to(states: Value) -> impl FnMut(&[u8]) -> bool {
     let host = answering_host();
     move |bytes| {
         choose(&states, bytes)
-            .is_some_and(|(state, arguments, answers)| look(&host, state, arguments, answers))
+            .is_some_and(|(state, arguments, outputs)| look(&host, state, arguments, outputs))
     }
 }
 
 #[test]
 fn fuzz_answers_of_databases_and_programs() {
     let target = answers_to(json!({
-        "postgres_user.present": {"name": "ada", "password": "a", "groups": ["b"], "login": true, "db_host": "db"},
-        "postgres_database.present": {"name": "a", "owner": "ada", "encoding": "utf-8", "db_host": "db"},
-        "postgres_privileges.present": {"name": "ada", "object_type": "table", "object_name": "ALL", "privileges": "all", "db_host": "db"},
+        "postgres_user.present": {
+            "name": "ada",
+            "password": "a",
+            "groups": ["b"],
+            "login": true,
+            "db_host": "db",
+        },
+        "postgres_database.present": {
+            "name": "a",
+            "owner": "ada",
+            "encoding": "utf-8",
+            "db_host": "db",
+        },
+        "postgres_privileges.present": {
+            "name": "ada",
+            "object_type": "table",
+            "object_name": "ALL",
+            "privileges": "all",
+            "db_host": "db",
+        },
         "mysql_user.present": {"name": "ada", "password": "a"},
-        "mysql_grants.present": {"name": "a", "user": "ada", "grant": "all", "database": "a.b", "revoke_first": true},
-        "mount.mounted": {"name": "/a", "device": "tmpfs", "fstype": "tmpfs", "opts": "size=1M,mode=0750,noexec"},
+        "mysql_grants.present": {
+            "name": "a",
+            "user": "ada",
+            "grant": "all",
+            "database": "a.b",
+            "revoke_first": true,
+        },
+        "mount.mounted": {
+            "name": "/a",
+            "device": "tmpfs",
+            "fstype": "tmpfs",
+            "opts": "size=1M,mode=0750,noexec",
+        },
         "iptables.set_policy": {"name": "a", "chain": "INPUT", "policy": "DROP", "save": "/rules"},
         "supervisord.running": {"name": "pool:", "update": true},
         "alternatives.auto": {"name": "a"},
@@ -161,18 +220,28 @@ fn fuzz_answers_of_databases_and_programs() {
 #[test]
 fn fuzz_answers_of_docker() {
     let target = answers_to(json!({
-        "docker_container.running": {"name": "web", "image": "base", "env": "A=1", "networks": [{"bridge": {"aliases": "a"}}]},
+        "docker_container.running": {
+            "name": "web",
+            "image": "base",
+            "env": "A=1",
+            "networks": [{"bridge": {"aliases": "a"}}],
+        },
         "docker_network.present": {"name": "back", "subnet": "10.9.0.0/24", "containers": ["web"]},
     }));
     fuzz!("docker", target);
 }
 
-/// The small languages within arguments: ports, sizes, limits, rules, grants.
+/// Fuzzes the parsers for values inside state arguments, such as ports, sizes, limits, firewall
+/// rules and grants. The first line of an input names the state function, and the rest is its
+/// arguments as JSON.
 #[test]
 fn fuzz_arguments() {
     let host = answering_host();
     let states = json!({
-        "docker_container.running": "404\n--\n404", "docker_network.present": "404", "iptables.append": "", "mysql_grants.absent": "",
+        "docker_container.running": "404\n--\n404",
+        "docker_network.present": "404",
+        "iptables.append": "",
+        "mysql_grants.absent": "",
     });
     fuzz!("arguments", |bytes: &[u8]| {
         let Some((state, answers, arguments)) = choose(&states, bytes) else { return false };

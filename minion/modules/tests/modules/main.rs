@@ -1,4 +1,4 @@
-//! Execution and state functions, called as a minion calls them.
+//! Integration tests that call execution functions and state functions the way a minion does.
 
 mod common;
 mod faults;

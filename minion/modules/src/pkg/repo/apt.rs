@@ -1,5 +1,7 @@
-//! Repositories of apt. One that is configured already is changed where it stands, whatever `file`
-//! says, unless `clean_file` is set.
+//! Manages apt repositories.
+//!
+//! A repository that is already configured is edited in the file where it is, regardless of the
+//! `file` argument, unless `clean_file` is set.
 
 use super::Edit;
 use super::keys::Key;
@@ -14,76 +16,98 @@ use std::path::PathBuf;
 
 const MAIN_FILE: &str = "/etc/apt/sources.list";
 
+/// Computes the changes that configure the apt repository in `args`, as enabled or disabled. The
+/// result is empty if nothing must change.
+///
+/// Fails if an argument is malformed or a sources file cannot be read.
 pub(super) fn manage(host: &Host, args: &Args, enabled: bool) -> Result<Edit, FunctionError> {
     if let Some(ppa) = ppa(args)? {
         return manage_ppa(host, args, &ppa, enabled);
     }
 
-    let mut wanted = Entry { enabled, ..entry(args)? };
+    let mut desired = Entry { enabled, ..entry(args)? };
 
-    // apt reads none of its sources if one of them breaks this rule.
-    if wanted.dist.ends_with('/') != wanted.comps.is_empty() {
+    // Reject this early, because one entry that breaks this rule makes apt reject all its sources.
+    if desired.dist.ends_with('/') != desired.comps.is_empty() {
         return Err(ArgumentError(format!(
             "the suite {} needs either components or a / at its end",
-            wanted.dist
+            desired.dist
         ))
         .into());
     }
 
-    let key = Key::read(host, args, wanted.options.get("signed-by"))?;
-    let cleans = args.flag("clean_file", false)?;
-    let path = if cleans {
+    let key = Key::read(host, args, desired.options.get("signed-by"))?;
+
+    // Read the file that the state names, and all other sources files.
+    let clean_file = args.flag("clean_file", false)?;
+    let path = if clean_file {
         args.required_text("file")?
     } else {
         args.filled_line("file")?.unwrap_or(MAIN_FILE.into())
     };
-    let own = SourceFile { text: host.read_config(&path)?, path: path.into() };
+    let target_file = SourceFile { text: host.read_config(&path)?, path: path.into() };
     let others: Vec<SourceFile> =
-        files(host)?.into_iter().filter(|file| file.path != own.path).collect();
+        files(host)?.into_iter().filter(|file| file.path != target_file.path).collect();
 
-    let all = [&own]
+    // Find the existing entries for the same repository.
+    let all = [&target_file]
         .into_iter()
         .chain(&others)
         .flat_map(|file| file.entries().map(move |entry| (file, entry)));
-    let found: Vec<_> = all.filter(|(_, entry)| entry.overlaps(&wanted)).collect();
+    let overlapping: Vec<_> = all.filter(|(_, entry)| entry.overlaps(&desired)).collect();
 
-    // Of several, the closest is meant. One that is commented out counts only where there is no
-    // other.
-    let closest = found.iter().min_by_key(|(_, entry)| {
-        (entry.architectures() != wanted.architectures(), !entry.enabled, !entry.satisfies(&wanted))
+    // Choose the entry to update. Prefer the same architectures, then an enabled entry, then an
+    // exact match.
+    let closest = overlapping.iter().min_by_key(|(_, entry)| {
+        (
+            entry.architectures() != desired.architectures(),
+            !entry.enabled,
+            !entry.satisfies(&desired),
+        )
     });
-    if let Some((_, stanza)) = closest.filter(|(file, _)| file.is_deb822() && !cleans) {
-        wanted.options = stanza.options.clone().into_iter().chain(wanted.options).collect();
+
+    // A deb822 stanza keeps the options that the state does not mention.
+    if let Some((_, stanza)) = closest.filter(|(file, _)| file.is_deb822() && !clean_file) {
+        desired.options = stanza.options.clone().into_iter().chain(desired.options).collect();
     }
 
     let closest = closest.map(|(_, entry)| entry);
-    let consolidates = args.flag("consolidate", false)?;
-    let is_cluttered = (cleans
-        && own.entries().any(|entry| entry.enabled && !entry.satisfies(&wanted)))
-        || (consolidates && found.iter().filter(|(_, entry)| entry.satisfies(&wanted)).count() > 1);
-    if !is_cluttered && closest.is_some_and(|entry| entry.satisfies(&wanted)) {
+
+    // If that entry is already right and nothing must be cleaned up, only the key can be missing.
+    let consolidate = args.flag("consolidate", false)?;
+    let has_extra_entries = (clean_file
+        && target_file.entries().any(|entry| entry.enabled && !entry.satisfies(&desired)))
+        || (consolidate
+            && overlapping.iter().filter(|(_, entry)| entry.satisfies(&desired)).count() > 1);
+    if !has_extra_entries && closest.is_some_and(|entry| entry.satisfies(&desired)) {
         return Ok(Edit { key: key.filter(|key| key.is_missing(host)), ..Edit::default() });
     }
 
-    let mut successor = (!cleans).then(|| wanted.clone());
+    // Replace the closest entry, and drop duplicates with `consolidate`. If no entry was replaced,
+    // or `clean_file` emptied the file, append the entry to the file that the state names.
+    let mut replacement = (!clean_file).then(|| desired.clone());
     let mut edit = |entry: Entry| {
-        if Some(&entry) == closest || (consolidates && entry.satisfies(&wanted)) {
-            successor.take()
+        if Some(&entry) == closest || (consolidate && entry.satisfies(&desired)) {
+            replacement.take()
         } else {
             Some(entry)
         }
     };
 
-    let mut text = if cleans { String::new() } else { own.edited(&mut edit) };
+    let mut text = if clean_file { String::new() } else { target_file.edited(&mut edit) };
     let mut files = edited(&others, edit);
-    if cleans || successor.is_some() {
-        own.append(&mut text, &wanted);
+    if clean_file || replacement.is_some() {
+        target_file.append(&mut text, &desired);
     }
 
-    files.extend((text != own.text).then_some((own.path, text)));
+    if text != target_file.text {
+        files.push((target_file.path, text));
+    }
     Ok(Edit { key, files, program: None })
 }
 
+/// Returns the `add-apt-repository` command that adds or removes `ppa`, unless the PPA is already
+/// enabled or disabled as requested.
 fn manage_ppa(host: &Host, args: &Args, ppa: &str, enabled: bool) -> Result<Edit, FunctionError> {
     args.refuse("ppa_auth", "a private PPA is named by its deb line")?;
     let is_active = files(host)?
@@ -98,6 +122,12 @@ fn manage_ppa(host: &Host, args: &Args, ppa: &str, enabled: bool) -> Result<Edit
     })
 }
 
+/// Computes the changes that remove the apt repository in `args`.
+///
+/// Only the listed components are removed from an entry that has others. If anything is removed and
+/// `keyid` is given, that key is deleted too.
+///
+/// Fails if an argument is malformed or a sources file cannot be read.
 pub(super) fn remove(host: &Host, args: &Args) -> Result<Edit, FunctionError> {
     args.refuse("keyid_ppa", "the key is named by keyid")?;
     let files = match ppa(args)? {
@@ -122,6 +152,10 @@ pub(super) fn remove(host: &Host, args: &Args) -> Result<Edit, FunctionError> {
     Ok(Edit { key: None, files, program: keyid.map(|id| host.tool("apt-key del").arg(id)) })
 }
 
+/// Returns all apt repositories grouped by URI, for `pkg.list_repos`. Passwords are removed from
+/// the URIs.
+///
+/// Fails if a sources file cannot be read.
 pub(super) fn list(host: &Host) -> Result<Value, FunctionError> {
     let mut by_uri = BTreeMap::<String, Vec<Value>>::new();
     for file in files(host)? {
@@ -130,9 +164,16 @@ pub(super) fn list(host: &Host) -> Result<Value, FunctionError> {
         {
             let option = |name: &str| entry.options.get(name).map_or("", String::as_str);
             by_uri.entry(entry.uri.clone()).or_default().push(json!({
-                "file": file.path.to_string_lossy(), "type": entry.kind, "uri": entry.uri, "dist": entry.dist,
-                "comps": entry.comps, "disabled": !entry.enabled, "enabled": entry.enabled, "line": entry.line(),
-                "architectures": Vec::from_iter(option("arch").split_terminator(',')), "signedby": option("signed-by"),
+                "file": file.path.to_string_lossy(),
+                "type": entry.kind,
+                "uri": entry.uri,
+                "dist": entry.dist,
+                "comps": entry.comps,
+                "disabled": !entry.enabled,
+                "enabled": entry.enabled,
+                "line": entry.line(),
+                "architectures": Vec::from_iter(option("arch").split_terminator(',')),
+                "signedby": option("signed-by"),
             }));
         }
     }
@@ -140,6 +181,7 @@ pub(super) fn list(host: &Host) -> Result<Value, FunctionError> {
     Ok(json!(by_uri))
 }
 
+/// Reads `sources.list` and the `.list` and `.sources` files in `sources.list.d`.
 fn files(host: &Host) -> Result<Vec<SourceFile>, FunctionError> {
     let mut paths = host.children("/etc/apt/sources.list.d")?;
     paths.retain(|path| {
@@ -149,7 +191,8 @@ fn files(host: &Host) -> Result<Vec<SourceFile>, FunctionError> {
     paths.into_iter().map(|path| Ok(SourceFile { text: host.read_config(&path)?, path })).collect()
 }
 
-/// The new texts of the files that `edit` changes.
+/// Applies `edit` to every entry in `files`, and returns the path and new text of each file that
+/// changes. `edit` returns `None` to remove an entry.
 fn edited(
     files: &[SourceFile],
     mut edit: impl FnMut(Entry) -> Option<Entry>,
@@ -161,15 +204,16 @@ fn edited(
         .collect()
 }
 
-/// The line in `name`, with what further arguments say about it.
+/// Parses the `name` argument as a line of `sources.list`, and overrides its parts with arguments
+/// such as `dist`, `comps` and `signedby`. Fails if the result is not one valid line.
 fn entry(args: &Args) -> Result<Entry, ArgumentError> {
     let name = line("name", args.required_text("name")?.trim())?;
-    let refuse = || {
+    let invalid = || {
         ArgumentError(format!(
             "{name:?} is no line of sources.list: write `deb URI SUITE COMPONENT`"
         ))
     };
-    let mut entry = Entry::parse(&name).ok_or_else(refuse)?;
+    let mut entry = Entry::parse(&name).ok_or_else(invalid)?;
     entry.dist = args.filled_line("dist")?.unwrap_or(entry.dist);
     if args.get("comps").is_some() {
         entry.comps = args.items("comps")?.join(" ").split_whitespace().map(Into::into).collect();
@@ -180,20 +224,28 @@ fn entry(args: &Args) -> Result<Entry, ArgumentError> {
 
     for (option, parameter) in [("arch", "architectures"), ("signed-by", "signedby")] {
         let values = args.items(parameter)?;
-        entry.options.extend((!values.is_empty()).then(|| (option.into(), values.join(","))));
+        if !values.is_empty() {
+            entry.options.insert(option.into(), values.join(","));
+        }
+    }
+    if args.flag("trusted", false)? {
+        entry.options.insert("trusted".into(), "yes".into());
     }
 
-    entry.options.extend(args.flag("trusted", false)?.then(|| ("trusted".into(), "yes".into())));
-    line("a repository", &entry.line()).map(|_| entry)
+    // The other arguments must not have added a line break either.
+    line("a repository", &entry.line())?;
+    Ok(entry)
 }
 
-/// `owner/archive`.
+/// Returns the PPA, as `owner/archive`, from the `ppa` argument or from a `name` that begins with
+/// `ppa:`. Returns `None` for an ordinary repository.
 fn ppa(args: &Args) -> Result<Option<String>, ArgumentError> {
     let ppa =
         args.filled_line("ppa")?.or(args.text("name")?.filter(|name| name.starts_with("ppa:")));
     ppa.map(|ppa| word("ppa", ppa.trim_start_matches("ppa:"), "/.+-_")).transpose()
 }
 
+/// Returns whether `entry` belongs to the PPA `ppa`.
 fn is_of(ppa: &str, entry: &Entry) -> bool {
     entry.uri.contains("://ppa.") && entry.uri.contains(&format!("/{ppa}/"))
 }

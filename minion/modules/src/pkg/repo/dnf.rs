@@ -1,5 +1,5 @@
-//! Repositories of dnf: sections of the files in `/etc/yum.repos.d`. Settings that a state does not
-//! name stay.
+//! Manages dnf repositories, which are sections of the files in `/etc/yum.repos.d`. Settings that a
+//! state does not mention are left unchanged.
 
 use super::Edit;
 use crate::host::without_password;
@@ -11,17 +11,20 @@ use std::path::{Path, PathBuf};
 
 const DIR: &str = "/etc/yum.repos.d";
 
-/// The ways to say where a repository is. Naming one drops the others.
+/// The alternative settings for a repository's location. A state that sets one of them removes the
+/// others.
 const LOCATIONS: [&str; 3] = ["baseurl", "mirrorlist", "metalink"];
 
-/// A repository in its file.
+/// The section of a `.repo` file that defines one repository.
 #[derive(Default)]
 struct Section {
     id: String,
+    /// The file that contains the section.
     path: PathBuf,
-    /// Its bytes in the file.
+    /// The byte range of the section in its file. Empty for a new section.
     range: Range<usize>,
     settings: Vec<(String, String)>,
+    /// The comments and any other lines that are not settings.
     comments: Vec<String>,
 }
 
@@ -33,6 +36,7 @@ impl Section {
         }
     }
 
+    /// Returns the section as text: its header, its settings, and then its comments.
     fn text(&self) -> String {
         let settings = self
             .settings
@@ -41,6 +45,7 @@ impl Section {
         file_of([format!("[{}]", self.id)].into_iter().chain(settings).chain(self.comments.clone()))
     }
 
+    /// Returns the change that replaces this section in its file with the text `section`.
     fn replace_with(&self, host: &Host, section: &str) -> Result<Edit, FunctionError> {
         let text = host.read_config(&self.path)?;
         let before = text.get(..self.range.start);
@@ -50,6 +55,7 @@ impl Section {
     }
 }
 
+/// Parses the sections of all `.repo` files. An indented line continues the previous setting.
 fn sections(host: &Host) -> Result<Vec<Section>, FunctionError> {
     let mut sections: Vec<Section> = Vec::new();
     for path in host
@@ -89,27 +95,38 @@ fn sections(host: &Host) -> Result<Vec<Section>, FunctionError> {
     Ok(sections)
 }
 
-/// The section that a state means, by its name or its `copr`.
+/// Returns the section of the repository in the `copr` argument, or else the section whose id is
+/// `name`.
 fn find(host: &Host, args: &Args) -> Result<Option<Section>, FunctionError> {
     let name = args.required_text("name")?;
     let copr = args.filled_line("copr")?;
-    let end = copr.map(|copr| format!(":{}", copr.replace('/', ":").replace('@', "group_")));
-    let is_meant = |id: &str| {
-        end.as_ref().map_or(id == name, |end| id.starts_with("copr:") && id.ends_with(end))
+    let copr_suffix =
+        copr.map(|copr| format!(":{}", copr.replace('/', ":").replace('@', "group_")));
+    let is_match = |id: &str| {
+        copr_suffix
+            .as_ref()
+            .map_or(id == name, |copr_suffix| id.starts_with("copr:") && id.ends_with(copr_suffix))
     };
-    Ok(sections(host)?.into_iter().find(|section| is_meant(&section.id)))
+    Ok(sections(host)?.into_iter().find(|section| is_match(&section.id)))
 }
 
+/// Computes the change that configures the dnf repository in `args`, as enabled or disabled. The
+/// result is empty if nothing must change.
+///
+/// Fails if an argument is malformed, a `.repo` file cannot be read, or a new repository has no
+/// location.
 pub(super) fn manage(host: &Host, args: &Args, enabled: bool) -> Result<Edit, FunctionError> {
     args.at_most_one(&["baseurl", "mirrorlist"])?;
-    let is_located = LOCATIONS.iter().any(|name| args.get(name).is_some());
+    let has_location = LOCATIONS.iter().any(|name| args.get(name).is_some());
+
+    // Start from the existing section or a new one. dnf itself sets up a new Copr repository.
     let mut section = match find(host, args)? {
         Some(section) => section,
         None if args.get("copr").is_some() => {
             let enable = host.tool("dnf --assumeyes copr enable").arg(args.word("copr", "/.-_@")?);
             return Ok(Edit { program: enabled.then_some(enable), ..Edit::default() });
         }
-        None if is_located => {
+        None if has_location => {
             let id = args.word("name", ".-_:")?;
             let path = Path::new(DIR).join(format!("{id}.repo"));
             let settings = vec![("name".into(), id.clone())];
@@ -123,14 +140,16 @@ pub(super) fn manage(host: &Host, args: &Args, enabled: bool) -> Result<Edit, Fu
         }
     };
 
+    // Drop the location settings that the state replaces, and set the display name.
     let before = section.text();
     section.settings.retain(|(name, _)| {
-        !is_located || !LOCATIONS.contains(&name.as_str()) || args.get(name).is_some()
+        !has_location || !LOCATIONS.contains(&name.as_str()) || args.get(name).is_some()
     });
     if let Some(name) = args.filled_line("humanname")? {
         section.set("name", name);
     }
 
+    // Every extra argument is a setting. Booleans become 1 or 0, and an empty value removes it.
     for (name, value) in args.keywords() {
         let text =
             value.as_bool().map_or(args.texts(name)?.join(" "), |flag| u8::from(flag).to_string());
@@ -140,6 +159,7 @@ pub(super) fn manage(host: &Host, args: &Args, enabled: bool) -> Result<Edit, Fu
         }
     }
 
+    // Repositories are enabled by default, so do not add `enabled=1` to an existing section.
     if !enabled
         || section.range.is_empty()
         || section.settings.iter().any(|(name, _)| name == "enabled")
@@ -161,17 +181,24 @@ pub(super) fn manage(host: &Host, args: &Args, enabled: bool) -> Result<Edit, Fu
     }
 }
 
+/// Computes the change that removes the dnf repository in `args`. The result is empty if it does
+/// not exist.
+///
+/// Fails if an argument is malformed or a `.repo` file cannot be read.
 pub(super) fn remove(host: &Host, args: &Args) -> Result<Edit, FunctionError> {
     find(host, args)?.map_or_else(|| Ok(Edit::default()), |section| section.replace_with(host, ""))
 }
 
+/// Returns the settings of all dnf repositories by id, without passwords, for `pkg.list_repos`.
+///
+/// Fails if a `.repo` file cannot be read.
 pub(super) fn list(host: &Host) -> Result<Value, FunctionError> {
     let describe = |section: Section| {
         let public = section.settings.into_iter().filter(|(name, _)| !name.ends_with("password"));
-        let shown = |value: &str| {
+        let redact = |value: &str| {
             value.split_inclusive([' ', ',', '\n']).map(without_password).collect::<String>()
         };
-        let mut settings: Map = public.map(|(name, value)| (name, shown(&value).into())).collect();
+        let mut settings: Map = public.map(|(name, value)| (name, redact(&value).into())).collect();
         settings.insert("file".into(), section.path.to_string_lossy().into());
         (section.id, settings)
     };

@@ -1,7 +1,7 @@
-//! The signing key of an apt repository.
+//! Imports the signing key of an apt repository.
 //!
-//! **Invariant.** The key of a repository with `signed-by` goes into that file and is trusted for
-//! no other repository.
+//! If the repository has a `signed-by` file, the key is written to that file, so that it is not
+//! trusted for any other repository.
 
 use crate::host::cannot;
 use crate::words::word;
@@ -9,13 +9,14 @@ use crate::{Args, ArgumentError, FunctionError, Host, HostMut};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use std::path::PathBuf;
 
-/// Where a key comes from, and where it goes.
+/// The signing key of an apt repository: its source and its destination.
 pub(super) struct Key {
     origin: Origin,
-    /// Without one, `apt-key` takes the key.
+    /// The file to write the key to. If `None`, the key is added with `apt-key`.
     keyring: Option<PathBuf>,
 }
 
+/// The source of a signing key: a URL, the state's `key_text`, or a key server.
 enum Origin {
     Url { url: String, saltenv: String },
     Text(String),
@@ -23,6 +24,11 @@ enum Origin {
 }
 
 impl Key {
+    /// Reads the key's source from `keyid`, `key_url` or `key_text`. Returns `None` if the state
+    /// gives no key. `signed_by` is the repository's `signed-by` option.
+    ///
+    /// Fails if the arguments conflict or are malformed, if `key_url` is plain HTTP and that is not
+    /// allowed, or if there is neither a keyring file nor a usable `apt-key`.
     pub(super) fn read(
         host: &Host,
         args: &Args,
@@ -60,10 +66,15 @@ impl Key {
         Ok(Some(Self { origin, keyring }))
     }
 
+    /// Returns whether the key belongs in a keyring file that does not exist. Keys that `apt-key`
+    /// manages are never reported as missing.
     pub(super) fn is_missing(&self, host: &Host) -> bool {
         self.keyring.as_ref().is_some_and(|keyring| !host.is_file(keyring))
     }
 
+    /// Fetches the key, and writes it to its keyring file or adds it with `apt-key`.
+    ///
+    /// Fails if the key cannot be fetched or stored, or is not an OpenPGP key.
     pub(super) fn import(self, host: &HostMut) -> Result<(), FunctionError> {
         let dir = tempfile::tempdir().map_err(cannot("write to", std::env::temp_dir()))?;
         let key = match self.origin {
@@ -83,6 +94,8 @@ impl Key {
         };
 
         let packets = packets(&key).ok_or_else(no_key)?;
+
+        // Without a keyring file, add the key to apt's global keyring.
         let Some(keyring) = self.keyring else {
             let file = dir.path().join("key.gpg");
             std::fs::write(&file, packets).map_err(cannot("write", &file))?;
@@ -92,16 +105,21 @@ impl Key {
                 .map(drop);
         };
 
-        keyring.parent().map(|dir| host.create_dirs(dir)).transpose()?;
+        if let Some(parent) = keyring.parent() {
+            host.create_dirs(parent)?;
+        }
 
-        // apt tells the two encodings apart by the file's name.
+        // apt expects ASCII armor in a `.asc` file, and binary packets in any other.
         let is_armored = keyring.extension().is_some_and(|extension| extension == "asc");
         host.write(keyring, if is_armored { key } else { packets }, 0o644)
     }
 }
 
-/// A key without its ASCII armor (RFC 4880, section 6.2), so that the host needs no gpg. apt judges
-/// the content.
+/// Returns the binary form of an OpenPGP key by decoding its ASCII armor (RFC 4880, section 6.2),
+/// so that the host does not need gpg. A binary key is returned unchanged.
+///
+/// Returns `None` if the key is empty or its armor is missing or malformed. The packets themselves
+/// are left for apt to validate.
 fn packets(key: &[u8]) -> Option<Vec<u8>> {
     if !key.first()?.is_ascii() {
         return Some(key.to_vec());

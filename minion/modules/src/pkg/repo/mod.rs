@@ -1,7 +1,7 @@
-//! `pkgrepo.*`: the repositories of apt and dnf.
+//! The `pkgrepo.*` states, which manage the repositories of apt and dnf.
 //!
-//! A look works out the new text of the files concerned; the act brings the keys first, then
-//! writes, then refreshes.
+//! A check computes the new text of the affected files. Applying the change first imports the
+//! signing key, then writes the files, and then refreshes the indexes.
 
 mod apt;
 mod dnf;
@@ -42,12 +42,14 @@ pub(crate) const STATES: &[State] = &[
 
 pub(crate) const FUNCTIONS: &[Function] = &[Function::reads("pkg.list_repos", list_repos)];
 
-/// What has to be done for a repository.
+/// The pending changes to the configuration of a package repository.
 #[derive(Default)]
 struct Edit {
+    /// The signing key to import.
     key: Option<keys::Key>,
-    /// New texts; a file that becomes empty is removed.
+    /// The files to rewrite, with their new text. A file whose new text is blank is removed.
     files: Vec<(PathBuf, String)>,
+    /// A command to run last, such as `add-apt-repository`.
     program: Option<Program>,
 }
 
@@ -56,16 +58,29 @@ impl Edit {
         self.key.is_none() && self.files.is_empty() && self.program.is_none()
     }
 
+    /// Imports the key, writes the files and runs the command. Also marks the repository indexes as
+    /// stale, so that the next `pkg` state that needs them refreshes them.
     fn apply(self, host: &HostMut) -> Result<(), FunctionError> {
         host.kept::<Refreshed>().0.set(false);
-        self.key.map(|key| key.import(host)).transpose()?;
-        for (path, text) in self.files {
-            if text.trim().is_empty() { host.remove(path) } else { host.write(path, text, 0o644) }?;
+
+        if let Some(key) = self.key {
+            key.import(host)?;
         }
-        self.program.map(|program| host.run(&program)?.checked()).transpose().map(drop)
+        for (path, text) in self.files {
+            if text.trim().is_empty() {
+                host.remove(path)?;
+            } else {
+                host.write(path, text, 0o644)?;
+            }
+        }
+        if let Some(program) = self.program {
+            host.run(&program)?.checked()?;
+        }
+        Ok(())
     }
 }
 
+/// Returns true if the host uses apt, and false if it uses dnf. Fails for any other OS family.
 fn uses_apt(host: &Host) -> Result<bool, FunctionError> {
     match host.grain("os_family").unwrap_or_default() {
         "Debian" => Ok(true),
@@ -76,10 +91,12 @@ fn uses_apt(host: &Host) -> Result<bool, FunctionError> {
     }
 }
 
+/// Checks the `pkgrepo.managed` state. With apt, the change also refreshes the indexes by default.
 fn managed(host: &Host, args: &Args) -> Looked {
     args.at_most_one(&["enabled", "disabled"])?;
     args.refuse("repo", "the repository is given as name")?;
     let name = args.required_text("name")?;
+
     let enabled = args.flag("enabled", !args.flag("disabled", false)?)?;
     let edit = if uses_apt(host)? {
         apt::manage(host, args, enabled)
@@ -109,6 +126,7 @@ fn managed(host: &Host, args: &Args) -> Looked {
     )
 }
 
+/// Checks the `pkgrepo.absent` state.
 fn absent(host: &Host, args: &Args) -> Looked {
     let name = args.required_text("name")?;
     let edit = if uses_apt(host)? { apt::remove(host, args) } else { dnf::remove(host, args) }?;

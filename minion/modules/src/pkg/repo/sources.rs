@@ -1,12 +1,14 @@
-//! The two formats of sources.list(5): one line a repository, and the stanzas of deb822.
+//! Parses and edits the two formats of sources.list(5): one line for each repository, and deb822
+//! stanzas.
 //!
-//! **Invariant.** What is not edited is written back byte for byte.
+//! Lines and stanzas that are not edited are written back byte for byte.
 
 use crate::words::file_of;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
-/// Options whose field in a stanza is not simply their name.
+/// Options of the one-line format, each with the name of its field in a deb822 stanza. Other
+/// options have the same name in both formats.
 const FIELDS: [(&str, &str); 5] = [
     ("arch", "Architectures"),
     ("lang", "Languages"),
@@ -15,21 +17,25 @@ const FIELDS: [(&str, &str); 5] = [
     ("trusted", "Trusted"),
 ];
 
-/// One repository.
+/// One apt repository in a sources file.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(super) struct Entry {
     pub(super) enabled: bool,
-    /// `deb` or `deb-src`.
+    /// The type of the repository, `deb` or `deb-src`.
     pub(super) kind: String,
-    /// Several values are separated by commas.
+    /// The options, such as `arch`, by name. Several values of one option are separated by commas.
     pub(super) options: BTreeMap<String, String>,
     pub(super) uri: String,
+    /// The suite, such as `bookworm`.
     pub(super) dist: String,
+    /// The components, such as `main`.
     pub(super) comps: Vec<String>,
     pub(super) comment: String,
 }
 
 impl Entry {
+    /// Parses a line such as `deb [arch=amd64] URI SUITE COMPONENT #comment`. A commented-out line
+    /// gives a disabled entry. Returns `None` if the line is not an entry.
     pub(super) fn parse(line: &str) -> Option<Self> {
         let enabled = !line.trim_start().starts_with('#');
         let line = line.trim_start_matches(['#', ' ', '\t']);
@@ -54,7 +60,8 @@ impl Entry {
         })
     }
 
-    /// Whether both mean the same repository, so that apt would complain if both were there.
+    /// Returns whether both entries have the same type, URI and suite and share a component (unless
+    /// this entry has none). apt would warn about such a pair as duplicates.
     pub(super) fn overlaps(&self, other: &Self) -> bool {
         (&self.kind, self.uri.trim_end_matches('/'), &self.dist)
             == (&other.kind, other.uri.trim_end_matches('/'), &other.dist)
@@ -65,14 +72,16 @@ impl Entry {
         self.options.get("arch").into_iter().flat_map(|list| list.split(',')).collect()
     }
 
-    /// Whether it says what `wanted` says.
-    pub(super) fn satisfies(&self, wanted: &Self) -> bool {
-        self.overlaps(wanted)
-            && (self.enabled, &self.options) == (wanted.enabled, &wanted.options)
-            && BTreeSet::from_iter(&self.comps) == BTreeSet::from_iter(&wanted.comps)
-            && (wanted.comment.is_empty() || self.comment == wanted.comment)
+    /// Returns whether this entry already is what `desired` requests. The order of components is
+    /// ignored, and so is the comment if `desired` has none.
+    pub(super) fn satisfies(&self, desired: &Self) -> bool {
+        self.overlaps(desired)
+            && (self.enabled, &self.options) == (desired.enabled, &desired.options)
+            && BTreeSet::from_iter(&self.comps) == BTreeSet::from_iter(&desired.comps)
+            && (desired.comment.is_empty() || self.comment == desired.comment)
     }
 
+    /// Formats the entry in the one-line format, without a line ending.
     pub(super) fn line(&self) -> String {
         let options: Vec<String> =
             self.options.iter().map(|(name, value)| format!("{name}={value}")).collect();
@@ -83,6 +92,7 @@ impl Entry {
         words.join(" ")
     }
 
+    /// Formats the entry as a deb822 stanza.
     fn stanza(&self) -> String {
         let mut lines = Vec::from_iter(
             (!self.comment.is_empty()).then(|| format!("# {}", self.comment.replace('\n', "\n# "))),
@@ -104,8 +114,9 @@ impl Entry {
         file_of(lines)
     }
 
-    /// One entry for each combination of the stanza's types, URIs and suites.
+    /// Parses a deb822 stanza into one entry for each combination of its types, URIs and suites.
     fn parse_stanza(stanza: &str) -> Vec<Self> {
+        // Split the stanza into comments and fields. An indented line continues a field.
         let mut shared = Self { enabled: true, ..Self::default() };
         let mut fields = Vec::<(String, String)>::new();
         for line in stanza.lines() {
@@ -120,6 +131,7 @@ impl Entry {
             }
         }
 
+        // Types, URIs and suites multiply the entries. All other fields are shared by them.
         let [mut kinds, mut uris, mut dists]: [Vec<String>; 3] = Default::default();
         for (field, value) in fields {
             let words: Vec<String> = value.split_whitespace().map(Into::into).collect();
@@ -135,6 +147,7 @@ impl Entry {
                 _ => {
                     let option =
                         FIELDS.iter().find(|(_, known)| known.eq_ignore_ascii_case(&field));
+                    // A value with several lines, such as an embedded key, stays unchanged.
                     let value = if value.contains('\n') { value } else { words.join(",") };
                     shared
                         .options
@@ -158,7 +171,8 @@ impl Entry {
     }
 }
 
-/// A file of sources, in the format that its name says.
+/// An apt sources file. It has the deb822 format if its name ends in `.sources`, and the one-line
+/// format otherwise.
 pub(super) struct SourceFile {
     pub(super) path: PathBuf,
     pub(super) text: String,
@@ -169,7 +183,8 @@ impl SourceFile {
         self.blocks().flat_map(|(_, entries)| entries)
     }
 
-    /// The text with what `edit` makes of each entry.
+    /// Returns the file's text after applying `edit` to each entry. `edit` returns `None` to remove
+    /// an entry. Lines and stanzas whose entries do not change are preserved exactly.
     pub(super) fn edited(&self, mut edit: impl FnMut(Entry) -> Option<Entry>) -> String {
         let mut text = String::new();
         for (block, entries) in self.blocks() {
@@ -178,23 +193,29 @@ impl SourceFile {
                 self.end_block(&mut text);
                 text.push_str(block);
             } else {
-                edited.iter().for_each(|entry| self.append(&mut text, entry));
+                for entry in &edited {
+                    self.append(&mut text, entry);
+                }
             }
         }
         text
     }
 
+    /// Appends `entry` to `text` in this file's format.
     pub(super) fn append(&self, text: &mut String, entry: &Entry) {
         self.end_block(text);
         text.push_str(&if self.is_deb822() { entry.stanza() } else { entry.line() + "\n" });
     }
 
+    /// Adds line endings to a non-empty `text` until it ends with the separator, so that a new line
+    /// or stanza can follow.
     fn end_block(&self, text: &mut String) {
         while !text.is_empty() && !text.ends_with(self.separator()) {
             text.push_str(if text.ends_with('\n') { &self.separator()[1..] } else { "\n" });
         }
     }
 
+    /// Splits the file into lines or stanzas, and returns the text of each with its parsed entries.
     fn blocks(&self) -> impl Iterator<Item = (&str, Vec<Entry>)> {
         self.text.split_inclusive(self.separator()).map(|block| {
             (
@@ -208,6 +229,7 @@ impl SourceFile {
         })
     }
 
+    /// Returns the text that separates entries: a newline, or a blank line in the deb822 format.
     fn separator(&self) -> &'static str {
         match (self.is_deb822(), self.text.contains("\n\r\n")) {
             (true, true) => "\n\r\n",

@@ -1,18 +1,19 @@
-//! What every state function has to pass, with a row in a [table] for each.
+//! Fault-injection tests that every state function must pass. Each function has at least one row in
+//! a [table] of test cases.
 //!
-//! 1. A wrong argument is refused with the usage. A look foretells the change and makes none; after
-//!    the act neither finds more to do.
-//! 2. On a full disk, and when a program of it is killed, it fails and says why, or has done all
-//!    its work.
-//! 3. After these, and after its run was killed, the next run leaves the host as an undisturbed one
-//!    does.
+//! 1. An invalid argument is rejected with the usage text. A dry run predicts the change without
+//!    making it. After the change is applied, neither a dry run nor a real run finds more to do.
+//! 2. If the disk is full or a child program is killed, the state either fails with a reason or has
+//!    done all its work.
+//! 3. After such a fault, and after the run itself was killed, the next run leaves the host exactly
+//!    as a run without faults would.
 //!
-//! **Caveat.** A kill strikes at the first write and between programs. An act that is one request
-//! to a server or the kernel is killed only before that request; that it is carried out as a whole
-//! is the server's promise.
+//! Processes are killed only at their first write and between child programs. A change that
+//! consists of one request to a server or the kernel is therefore only interrupted before that
+//! request. The tests rely on the server to carry out the request atomically.
 //!
-//! The tests are in `long`. `SALTERN_FAULTS=file.,git.latest` tries only the functions that begin
-//! so.
+//! The tests themselves are in the module `long`. Set `SALTERN_FAULTS=file.,git.latest` to test
+//! only the functions whose names start with these prefixes.
 
 mod table;
 mod victim;
@@ -28,7 +29,7 @@ use std::process::Command;
 use table::{HERE, Row, TABLES};
 use victim::{Ended, Fault};
 
-/// Returns a complaint unless the condition holds.
+/// Returns early with a formatted error message unless the condition holds.
 macro_rules! ensure {
     ($condition:expr, $($complaint:tt)+) => {
         if !$condition {
@@ -37,22 +38,26 @@ macro_rules! ensure {
     };
 }
 
-/// What the states of a table work on.
+/// The root directory in which the states of a fault table run.
 pub enum Root {
-    /// A directory on the small disk.
+    /// A temporary directory on the small file system that the test fills up.
     Directory,
-    /// The throwaway machine, of which the table moves directories to the small disk.
+    /// The real root of the throwaway test machine. The table's scripts move the relevant
+    /// directories to the small file system.
     Machine,
 }
 
+/// The fault test for one row of a table, which is one state function with fixed arguments.
 struct Trial<'a> {
+    /// The directory that the state treats as `/`.
     root: &'a str,
-    /// The file system that is filled.
+    /// The mount point of the small file system that the test fills up.
     disk: &'a str,
     row: &'a Row,
 }
 
-/// Tries each row of a table, and fails with all that is wrong.
+/// Runs the fault test for each row of the table named `table`. Panics at the end with a list of
+/// all problems found.
 pub fn check(table: &str, root: Root) {
     let dir = tempfile::tempdir().expect("a directory");
     let (disk, root) = match root {
@@ -62,46 +67,61 @@ pub fn check(table: &str, root: Root) {
         Root::Machine => ("/srv/disk".into(), "/".into()),
     };
 
-    let chosen = std::env::var("SALTERN_FAULTS").unwrap_or_default();
-    let mut complaints = Vec::new();
+    let prefixes = std::env::var("SALTERN_FAULTS").unwrap_or_default();
+    let mut problems = Vec::new();
     for row in table::read(table, &disk) {
-        let trial = Trial { root: &root, disk: &disk, row: &row };
+        let test = Trial { root: &root, disk: &disk, row: &row };
         for script in &row.once {
-            trial.sh(script).expect("prepared");
+            test.sh(script).expect("prepared");
         }
 
-        if chosen.split(',').any(|start| row.function.starts_with(start)) {
-            let wrong = trial.complaints().unwrap_or_else(|complaint| vec![complaint]);
-            complaints
-                .extend(wrong.iter().map(|complaint| format!("{}: {complaint}", row.function)));
+        if prefixes.split(',').any(|prefix| row.function.starts_with(prefix)) {
+            let row_problems = test.complaints().unwrap_or_else(|problem| vec![problem]);
+            problems
+                .extend(row_problems.iter().map(|problem| format!("{}: {problem}", row.function)));
         }
     }
 
-    // So that the directory can be removed.
+    // Unmount the small file system, so that the temporary directory can be removed.
     Command::new("umount").arg(dir.path()).output().expect("umount");
-    assert!(complaints.is_empty(), "{}", complaints.join("\n"));
+    assert!(problems.is_empty(), "{}", problems.join("\n"));
 }
 
 impl Trial<'_> {
+    /// Runs the state without faults and then once with each fault, and returns the problems that
+    /// the faults revealed.
+    ///
+    /// Fails if the state misbehaves even without a fault.
     fn complaints(&self) -> Result<Vec<String>, String> {
-        let (undisturbed, wanted) = self.converge()?;
+        let (baseline, expected_snapshot) = self.converge()?;
+
+        // List the faults, each with the tag by which a row demands that it interrupts the run.
         let mut faults = vec![("blocks", Fault::NoBlocks), ("write", Fault::KillAtWrite)];
         faults.extend(self.row.is("inodes").then_some(("inodes", Fault::NoInodes)));
         faults.extend(
-            (1..=undisturbed.programs).map(|number| ("program", Fault::KillBeforeProgram(number))),
+            (1..=baseline.programs).map(|number| ("program", Fault::KillBeforeProgram(number))),
         );
-        ensure!(undisturbed.programs > 0 || !self.row.is("program"), "it ran no program");
+        ensure!(baseline.programs > 0 || !self.row.is("program"), "it ran no program");
 
-        let complaint = |(tag, fault)| match self.recover(fault, &undisturbed, &wanted) {
-            Ok(has_struck) => {
-                (self.row.is(tag) && !has_struck).then(|| format!("{fault:?} did not strike"))
+        let mut problems = Vec::new();
+        for (tag, fault) in faults {
+            match self.recover(fault, &baseline, &expected_snapshot) {
+                Ok(was_interrupted) => {
+                    if self.row.is(tag) && !was_interrupted {
+                        problems.push(format!("{fault:?} did not strike"));
+                    }
+                }
+                Err(problem) => problems.push(format!("{fault:?}: {problem}")),
             }
-            Err(complaint) => Some(format!("{fault:?}: {complaint}")),
-        };
-        Ok(faults.into_iter().filter_map(complaint).collect())
+        }
+        Ok(problems)
     }
 
-    /// Returns how an undisturbed run ends, and what the host shows then.
+    /// Runs the state without faults, and checks that it rejects invalid arguments, predicts its
+    /// change and is idempotent.
+    ///
+    /// Returns the outcome of the run and a snapshot of the host afterwards, which is the output of
+    /// the row's `show` script.
     fn converge(&self) -> Result<(Ended, String), String> {
         let row = self.row;
         self.sh(&row.reset)?;
@@ -111,20 +131,24 @@ impl Trial<'_> {
             "it refuses no argument"
         );
 
-        let foretold = self.run(&row.arguments, true);
+        // A dry run must not change the host. An `inert` state must not change it in a real run
+        // either.
+        let predicted = self.run(&row.arguments, true);
         self.shows(&before, "after a look")?;
-        let ended = victim::run(self.root, self.disk, row, None).ok_or("it was killed")?;
+        let outcome = victim::run(self.root, self.disk, row, None).ok_or("it was killed")?;
         if row.is("inert") {
-            return self.shows(&before, "after the act").map(|()| (ended, before));
+            return self.shows(&before, "after the act").map(|()| (outcome, before));
         }
 
+        // Any other state must predict a change and make it.
         let after = self.sh(&row.show)?;
-        ensure!(foretold.result.is_none(), "it foretold no change: {foretold:?}");
+        ensure!(predicted.result.is_none(), "it foretold no change: {predicted:?}");
         ensure!(
-            ended.succeeded && ended.changed && after != before,
-            "it made no change: {ended:?}"
+            outcome.succeeded && outcome.changed && after != before,
+            "it made no change: {outcome:?}"
         );
 
+        // A second run must find nothing to do, unless the state acts in every run.
         if !row.is("repeats") {
             for report in [true, false].map(|test| self.run(&row.arguments, test)) {
                 ensure!(
@@ -135,9 +159,11 @@ impl Trial<'_> {
             self.shows(&after, "after the second run")?;
         }
 
-        Ok((ended, after))
+        Ok((outcome, after))
     }
 
+    /// Returns whether the state fails with its usage text when the argument `name` has a value of
+    /// an invalid type.
     fn refuses_wrong(&self, name: &str) -> bool {
         let mut arguments = self.row.arguments.clone();
         arguments.insert(name.into(), json!([[{"a": 1}]]));
@@ -146,44 +172,56 @@ impl Trial<'_> {
             && report.comment.contains(&format!("Usage: {}(", self.row.function))
     }
 
-    /// A run with the fault, and one without. Returns whether the fault has cut the first one
-    /// short.
-    fn recover(&self, fault: Fault, undisturbed: &Ended, wanted: &str) -> Result<bool, String> {
+    /// Runs the state with `fault`, removes the fault, and checks that a second run brings the host
+    /// to `expected_snapshot`. `baseline` is the outcome of a run without faults.
+    ///
+    /// Returns whether the fault interrupted the first run. Fails with a description of the problem
+    /// if the state misbehaved.
+    fn recover(
+        &self,
+        fault: Fault,
+        baseline: &Ended,
+        expected_snapshot: &str,
+    ) -> Result<bool, String> {
         let row = self.row;
-        let (harm, remedy, says) = match fault {
+        let (inject_script, repair_script, expected_message) = match fault {
             Fault::NoBlocks => ("use_up_blocks", "make_room", row.says.as_str()),
             Fault::NoInodes => ("use_up_inodes", "make_room", row.says.as_str()),
             Fault::KillAtWrite => ("", row.mend.as_str(), ""),
             Fault::KillBeforeProgram(_) => ("", "", ""),
         };
 
-        self.sh(&format!("{}\n{harm}", row.reset))?;
-        let ended = victim::run(self.root, self.disk, row, Some(fault));
-        self.sh(remedy)?;
+        self.sh(&format!("{}\n{inject_script}", row.reset))?;
+        let outcome = victim::run(self.root, self.disk, row, Some(fault));
+        self.sh(repair_script)?;
         println!(
             "{} {fault:?}: {:?}",
             row.function,
-            ended.as_ref().map_or("killed", |ended| &ended.comment)
+            outcome.as_ref().map_or("killed", |outcome| &outcome.comment)
         );
 
-        match ended {
-            Some(ended) if ended.succeeded == undisturbed.succeeded => {
-                return self.shows(wanted, "after it reported success").map(|()| false);
+        // A run that ended like the baseline must have done all its work. A run that failed must
+        // give the reason. A killed run reports nothing.
+        match outcome {
+            Some(outcome) if outcome.succeeded == baseline.succeeded => {
+                return self.shows(expected_snapshot, "after it reported success").map(|()| false);
             }
             Some(Ended { comment, .. }) => {
                 ensure!(
-                    !comment.is_empty() && comment.contains(says),
-                    "it does not say {says:?}: {comment:?}"
+                    !comment.is_empty() && comment.contains(expected_message),
+                    "it does not say {expected_message:?}: {comment:?}"
                 );
             }
             None => {}
         }
 
+        // The next run must finish the work.
         let next = self.run(&row.arguments, false);
         ensure!(next.result == Some(true), "the next run failed: {:?}", next.comment);
-        self.shows(wanted, "after the next run").map(|()| true)
+        self.shows(expected_snapshot, "after the next run").map(|()| true)
     }
 
+    /// Runs the row's state in this process, as a dry run if `test` is true.
     fn run(&self, arguments: &Map, test: bool) -> StateResult {
         let state = find_state(&self.row.function).expect("a state");
         let host = victim::host(self.root, self.disk, context().clock);
@@ -193,18 +231,23 @@ impl Trial<'_> {
         state.run(&host, arguments, test)
     }
 
-    fn shows(&self, wanted: &str, when: &str) -> Result<(), String> {
-        let shown = self.sh(&self.row.show)?;
-        let [has, needs] = [shown.as_str(), wanted].map(|text| BTreeSet::from_iter(text.lines()));
+    /// Fails unless the output of the row's `show` script equals `expected`. `when` names the step
+    /// of the test in the error message.
+    fn shows(&self, expected: &str, when: &str) -> Result<(), String> {
+        let actual = self.sh(&self.row.show)?;
+        let [actual_lines, expected_lines] =
+            [actual.as_str(), expected].map(|text| BTreeSet::from_iter(text.lines()));
         ensure!(
-            shown == wanted,
+            actual == expected,
             "{when} the host has {:?} and lacks {:?}",
-            &has - &needs,
-            &needs - &has
+            &actual_lines - &expected_lines,
+            &expected_lines - &actual_lines
         );
         Ok(())
     }
 
+    /// Runs a shell script with the helper functions of `prelude`, and returns its standard output.
+    /// Fails if the script fails.
     fn sh(&self, script: &str) -> Result<String, String> {
         let mut sh = Command::new("sh");
         sh.args(["-ec", &format!(". \"$HERE/prelude\"\n{script}")])

@@ -1,29 +1,32 @@
-//! The tables, in the files `*.txt` of this directory.
+//! Parses the tables of fault test cases, which are the `*.txt` files in this directory.
+//!
+//! A table consists of settings and rows. Each row names a state function and its arguments.
 //!
 //! ```text
-//!   once: SCRIPT       prepares the host
-//!   reset: SCRIPT      undoes the rows below, whatever a fault has left of them
-//!   show: SCRIPT       prints what they are about
-//!   says: WORDS        of their comment if they fail for a full disk
-//!   mend: SCRIPT       what only an operator may do after their program was killed
+//!   once: SCRIPT       prepares the host before the next row
+//!   reset: SCRIPT      undoes the rows below, even if a fault interrupted them
+//!   show: SCRIPT       prints the part of the host that these rows change
+//!   says: WORDS        text that a state's comment must contain when the disk is full
+//!   mend: SCRIPT       the repair that only an operator may do after a program was killed
 //!   TAG… FUNCTION {ARGUMENTS}
 //! ```
 //!
-//! A setting holds until it is set again. Scripts have the functions of `prelude`; they and the
-//! arguments have `$DISK`.
+//! A setting other than `once` applies until it is set again. Scripts can call the shell functions
+//! in `prelude`. Scripts and arguments can use `$DISK`, the mount point of the small file system.
 //!
-//! | tag | |
+//! | tag | meaning |
 //! |---|---|
-//! | `blocks`, `inodes` | it has to fail on a disk that has none left |
-//! | `write`, `program` | it has to be cut short by a kill at its first write, or before a program |
-//! | `halfway` | no kill strikes in the middle of its work, so `reset` makes what a killed run leaves |
-//! | `watch` | a state that it watches has changed |
-//! | `repeats` | it acts in every run |
-//! | `inert` | it never changes the host |
+//! | `blocks`, `inodes` | The state must fail on a disk without free blocks or inodes. |
+//! | `write` | A kill at the state's first write must interrupt it. |
+//! | `program` | A kill before each of the state's child programs must interrupt it. |
+//! | `halfway` | No kill can interrupt the work, so `reset` creates what a killed run leaves. |
+//! | `watch` | The state runs as if a watched state had changed. |
+//! | `repeats` | The state makes changes in every run. |
+//! | `inert` | The state never changes the host. |
 
 use saltern_wire::Map;
 
-/// The directory of this file.
+/// The directory that contains the tables and the `prelude` script.
 pub const HERE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/modules/faults");
 
 pub const TABLES: [&str; 4] = ["files", "system", "packages", "servers"];
@@ -31,14 +34,21 @@ pub const TABLES: [&str; 4] = ["files", "system", "packages", "servers"];
 const TAGS: [&str; 8] =
     ["blocks", "inodes", "write", "program", "halfway", "watch", "repeats", "inert"];
 
+/// One fault test case, consisting of a state function, its arguments and the table settings that
+/// apply to it.
 #[derive(Clone, Default)]
 pub struct Row {
     pub function: String,
     pub arguments: Map,
+    /// The scripts that prepare the host once, before this row.
     pub once: Vec<String>,
+    /// The script that undoes the state's changes before each run.
     pub reset: String,
+    /// The script that prints the part of the host that the state changes.
     pub show: String,
+    /// The text that the state's comment must contain when the disk is full.
     pub says: String,
+    /// The script that an operator would run to repair the host after a kill at the first write.
     pub mend: String,
     tags: Vec<String>,
 }
@@ -49,6 +59,7 @@ impl Row {
     }
 }
 
+/// Parses the table named `table` into rows, replacing `$DISK` in arguments with `disk`.
 pub fn read(table: &str, disk: &str) -> Vec<Row> {
     let text = std::fs::read_to_string(format!("{HERE}/{table}.txt")).expect("a table");
     let mut rows = Vec::new();
@@ -61,6 +72,7 @@ pub fn read(table: &str, disk: &str) -> Vec<Row> {
             Some(("says", words)) => row.says = words.into(),
             Some(("mend", script)) => row.mend = script.into(),
             _ => {
+                // Any other line is a row: tags, the function's name, and its arguments as JSON.
                 let (words, arguments) = line.split_at(line.find('{').expect(line));
                 row.tags = words.split_whitespace().map(Into::into).collect();
                 row.function = row.tags.pop().expect(line);

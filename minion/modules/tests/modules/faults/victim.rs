@@ -1,4 +1,5 @@
-//! One state in a process of its own, which may be killed in the middle of its act.
+//! Runs one state in a child process (the victim), so that the test can kill it while it applies
+//! its change.
 
 use crate::common::{INNER, again, context};
 use crate::files::sandbox::Directory;
@@ -12,35 +13,43 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// What stands before the answer in the output of the process.
+/// The marker that precedes the JSON result in the child process's output.
 const ANSWER: &str = "the state ended: ";
 
+/// A fault that is injected while a state applies its change.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Fault {
+    /// The disk has no free blocks.
     NoBlocks,
+    /// The disk has no free inodes.
     NoInodes,
-    /// SIGXFSZ ends the run, or a program of it, that is the first to write to a file.
+    /// `SIGXFSZ` kills the first process that writes to a file, whether that is the run itself or
+    /// one of its child programs.
     KillAtWrite,
-    /// SIGKILL ends the run before the program of its act with this number, from 1 on.
+    /// `SIGKILL` kills the run just before it starts the child program with this number. Programs
+    /// are counted from 1, beginning when the state starts to apply its change.
     KillBeforeProgram(u64),
 }
 
-/// How a state ended whose run was not killed.
+/// The outcome of a state whose process was not killed.
 #[derive(Debug)]
 pub struct Ended {
     pub succeeded: bool,
     pub changed: bool,
-    /// With the errors of a command.
+    /// The state's comment, followed by the standard error output of its command, if any.
     pub comment: String,
-    /// How many its act has started.
+    /// The number of child programs that the state started while it applied its change.
     pub programs: u64,
 }
 
-/// Counts programs: the minion reads the wall clock for the mark of each one that it starts. Its
-/// few other readings count too.
+/// A clock that counts child programs and kills this process before a chosen one.
+///
+/// This works because the minion reads the wall clock to mark each program that it starts. The few
+/// other clock readings are counted too.
 #[derive(Default)]
 struct Counter {
     programs: AtomicU64,
+    /// The number of the program before which the process is killed, or 0 for none.
     fatal: AtomicU64,
 }
 
@@ -57,22 +66,32 @@ impl Clock for Counter {
     }
 }
 
-/// A new run on a Debian below `root`.
+/// Creates the host handle for a new run on a Debian system under `root`. The state tree is the
+/// directory `tree` on `disk`.
 pub fn host(root: &str, disk: &str, clock: Arc<dyn Clock>) -> HostMut {
     let context = Context { clock, ..crate::system::context_of("Debian") };
     HostMut::new(context, root, Rc::new(Directory(format!("{disk}/tree").into())))
 }
 
-/// `None` if the process was killed.
+/// Runs the state of `row` in a child process and returns its outcome, or `None` if the process was
+/// killed.
+///
+/// This function injects only the faults that kill. For a full disk, the caller fills the disk
+/// first.
 pub fn run(root: &str, disk: &str, row: &super::table::Row, fault: Option<Fault>) -> Option<Ended> {
-    let fatal = if let Some(Fault::KillBeforeProgram(number)) = fault { number } else { 0 };
-    let order = json!({
-        "root": root, "disk": disk, "function": row.function, "arguments": row.arguments, "watch": row.is("watch"),
-        "fatal": fatal, "may_write": fault != Some(Fault::KillAtWrite),
+    let kill_before = if let Some(Fault::KillBeforeProgram(number)) = fault { number } else { 0 };
+    let request = json!({
+        "root": root,
+        "disk": disk,
+        "function": row.function,
+        "arguments": row.arguments,
+        "watch": row.is("watch"),
+        "fatal": kill_before,
+        "may_write": fault != Some(Fault::KillAtWrite),
     });
     let output = again(
         &format!("ulimit -c 0; exec env --default-signal TMPDIR='{disk}/tmp'"),
-        &order.to_string(),
+        &request.to_string(),
     );
 
     if [Signal::KILL, Signal::XFSZ]
@@ -82,32 +101,37 @@ pub fn run(root: &str, disk: &str, row: &super::table::Row, fault: Option<Fault>
         return None;
     }
 
-    let said = String::from_utf8_lossy(&output.stdout);
-    let (_, answer) = said.split_once(ANSWER).unwrap_or_else(|| panic!("{order}: {output:?}"));
-    let (succeeded, changed, comment, programs) = serde_json::from_str(answer).expect("an answer");
+    let stdout = String::from_utf8_lossy(&output.stdout);
+    let (_, result) = stdout.split_once(ANSWER).unwrap_or_else(|| panic!("{request}: {output:?}"));
+    let (succeeded, changed, comment, programs) = serde_json::from_str(result).expect("an answer");
     Some(Ended { succeeded, changed, comment, programs })
 }
 
-/// In a process that [`run`] has started, runs the state and exits. A test calls this first.
+/// Runs the requested state and exits, if this process is a child that [`run`] started. Otherwise
+/// does nothing. Every fault test must call this function first.
 pub fn run_if_victim() {
-    let Ok(order) = std::env::var(INNER).unwrap_or_default().parse::<Value>() else { return };
-    let text = |key: &str| order[key].as_str().expect(key);
+    let Ok(request) = std::env::var(INNER).unwrap_or_default().parse::<Value>() else { return };
+    let text = |key: &str| request[key].as_str().expect(key);
     let counter = Arc::new(Counter::default());
     let host = host(text("root"), text("disk"), counter.clone());
+
+    // Check the state without any fault.
     let state = find_state(text("function")).expect("a state");
-    let look = state.watch.filter(|_| order["watch"] == true).unwrap_or(state.look);
-    let found = look(
+    let check = state.watch.filter(|_| request["watch"] == true).unwrap_or(state.look);
+    let outcome = check(
         &host,
-        &state.bind(order["arguments"].as_object().expect("a mapping")).expect("bound"),
+        &state.bind(request["arguments"].as_object().expect("a mapping")).expect("bound"),
     );
 
+    // Arm the fault. With a file size limit of 0, the first write raises `SIGXFSZ`.
     counter.programs.store(0, Ordering::SeqCst);
-    counter.fatal.store(order["fatal"].as_u64().expect("a number"), Ordering::SeqCst);
-    if order["may_write"] == false {
+    counter.fatal.store(request["fatal"].as_u64().expect("a number"), Ordering::SeqCst);
+    if request["may_write"] == false {
         setrlimit(Resource::Fsize, Rlimit { current: Some(0), maximum: Some(0) }).expect("limited");
     }
 
-    let report = found.and_then(|found| found.act(&host));
+    // Apply the change and print the outcome for the parent process.
+    let report = outcome.and_then(|outcome| outcome.act(&host));
     let report =
         report.unwrap_or_else(|failure| StateResult::unchanged(failure.to_string()).failed());
     let succeeded = report.result == Some(true);

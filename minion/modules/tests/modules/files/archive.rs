@@ -1,10 +1,12 @@
-//! `archive.*`.
+//! Tests of the `archive.*` states and functions.
 
 use super::sandbox::{Sandbox, is_root, with};
 use serde_json::json;
 
 const EXTRACTED: &str = "archive.extracted";
 
+/// A script that creates the directory `app` for the tests to archive. It contains an executable, a
+/// symbolic link and a file with a non-ASCII name.
 const APP: &str = "mkdir -p app/bin; echo 1 >app/bin/run; chmod 755 app/bin/run; \
                    ln -s bin/run app/l; touch app/é";
 
@@ -13,23 +15,39 @@ fn a_download_is_unpacked_once_and_again_when_it_changes_or_a_member_goes() {
     let host =
         Sandbox::new(&format!(r#"{APP} "app/$(printf '\377 \n"\\')"; tar -czf srv/a.tgz ./app"#));
     let (url, requests) = host.serve();
-    let archive = |more| {
+    let archive = |overrides| {
         let hash = host.sh("sha256sum srv/a.tgz | cut -c-64");
-        with(&json!({"name": "/opt", "source": format!("{url}/a.tgz"), "source_hash": hash}), more)
+        with(
+            &json!({"name": "/opt", "source": format!("{url}/a.tgz"), "source_hash": hash}),
+            overrides,
+        )
     };
+
+    // The first run downloads the archive exactly once.
     host.converges(EXTRACTED, archive(json!({})));
     assert_eq!(requests.try_iter().count(), 1);
 
+    // A deleted member is restored.
     host.sh("diff -r app opt/app; rm opt/app/l");
     host.converges(EXTRACTED, archive(json!({})));
+
+    // A changed archive is extracted again, and `clean` removes the stray file.
     host.sh("echo 2 >app/bin/run; tar -czf srv/a.tgz app; touch opt/app/stray");
     host.converges(EXTRACTED, archive(json!({"source_hash_update": true, "clean": true})));
+
+    // A directory that was replaced by a link is restored only with `force`.
     host.sh("diff -r app opt/app; rm -r opt/app/bin; ln -s ../../srv opt/app/bin");
     host.refuses(EXTRACTED, archive(json!({})), "is of another type than in the archive");
     host.converges(EXTRACTED, archive(json!({"force": true})));
+
+    // Options are passed on to `tar`.
     host.converges(
         EXTRACTED,
-        archive(json!({"name": "/flat", "options": "zf -x --extract --strip-components=1", "enforce_toplevel": false})),
+        archive(json!({
+            "name": "/flat",
+            "options": "zf -x --extract --strip-components=1",
+            "enforce_toplevel": false,
+        })),
     );
     host.sh("diff -r app flat; diff -r app opt/app");
     if is_root() {
@@ -52,14 +70,18 @@ fn a_doubtful_archive_is_refused_before_anything_is_unpacked() {
     let host = Sandbox::new(&format!(
         "{APP}; tar -cf a.tar app; tar -C app -cf flat.tar .; tar -C srv -cPf up.tar ../app"
     ));
-    for (more, says) in [
+    for (overrides, expected_error) in [
         (json!({"source": "/up.tar"}), "which leads out of its directory"),
         (json!({"source": "/flat.tar"}), "does not have a single top-level directory"),
         (json!({"source": "/a.rar"}), "does not tell the format"),
         (json!({"source_hash": "0".repeat(64)}), "does not match actual checksum"),
         (json!({"enforce_ownership_on": "/etc"}), "enforce_ownership_on must be within"),
     ] {
-        host.refuses(EXTRACTED, with(&json!({"name": "/opt", "source": "/a.tar"}), more), says);
+        host.refuses(
+            EXTRACTED,
+            with(&json!({"name": "/opt", "source": "/a.tar"}), overrides),
+            expected_error,
+        );
     }
 }
 

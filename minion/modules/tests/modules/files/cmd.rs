@@ -1,4 +1,4 @@
-//! `cmd.*`, and the states of `module` and `test`.
+//! Tests of `cmd.*`, and of the `module.*` and `test.*` states.
 
 use super::sandbox::{Sandbox, allows, is_root};
 use crate::common::context;
@@ -8,7 +8,7 @@ use serde_json::json;
 #[tokio::test]
 async fn what_only_the_api_can_send_runs_or_is_refused_in_words() {
     let too_long = json!("x".repeat(4 << 20));
-    for (cmd, says) in [
+    for (cmd, expected) in [
         (json!(["echo", "a  $b"]), "a  $b"),
         (json!("a\0b"), "cmd holds a zero byte"),
         (too_long, "Unable to run "),
@@ -18,8 +18,8 @@ async fn what_only_the_api_can_send_runs_or_is_refused_in_words() {
             arguments: vec![cmd],
             ..Invocation::default()
         };
-        let said = saltern_modules::run(context(), call).await.value.to_string();
-        assert!(said.contains(says), "{said}");
+        let output = saltern_modules::run(context(), call).await.value.to_string();
+        assert!(output.contains(expected), "{output}");
     }
 }
 
@@ -42,9 +42,15 @@ async fn a_call_without_a_tree_says_so() {
 #[test]
 fn a_command_may_run_and_a_waiting_one_runs_when_it_is_told() {
     let host = Sandbox::new("echo 'echo $A >>log' >srv/note; chmod +x srv/note");
-    let command = json!({"name": "note", "cwd": host.real(""), "env": [{"A": 1}], "prepend_path": host.real("/srv")});
+    let command = json!({
+        "name": "note",
+        "cwd": host.real(""),
+        "env": [{"A": 1}],
+        "prepend_path": host.real("/srv"),
+    });
     assert!(host.run("cmd.run", &command, true).may_run);
 
+    // `cmd.wait` runs only when a watched state changes, so the command runs twice here.
     host.holds("cmd.wait", command.clone());
     host.run("cmd.run", &command, false);
     find_state("cmd.wait").expect("a state").run_watch(
@@ -54,17 +60,20 @@ fn a_command_may_run_and_a_waiting_one_runs_when_it_is_told() {
     );
     assert_eq!(host.sh("cat log"), "1\n1");
 
-    let trial =
+    // In a dry run, a stateful command runs its `test_name` command instead.
+    let stateful =
         json!({"name": "false", "stateful": [{"test_name": "echo changed=no comment=fine"}]});
-    assert_eq!(host.run("cmd.run", &trial, true).comment, "fine");
+    assert_eq!(host.run("cmd.run", &stateful, true).comment, "fine");
 
-    host.fails("cmd.run", trial, "");
+    host.fails("cmd.run", stateful, "");
     host.fails(
         "cmd.run",
         json!({"name": "echo x", "stateful": true}),
         "Failed parsing script output",
     );
     host.fails("cmd.run", json!({"name": "true", "cwd": "/no/such"}), "Desired working directory");
+
+    // `success_stdout` overrides the exit code, even if the output is hidden.
     let hidden = host.run(
         "cmd.run",
         &json!({"name": "echo ok; false", "success_stdout": "ok", "hide_output": true}),
@@ -76,12 +85,12 @@ fn a_command_may_run_and_a_waiting_one_runs_when_it_is_told() {
 #[test]
 fn a_script_is_its_users_alone_and_gone_afterwards() {
     let host = Sandbox::new(r#"echo 'echo $(stat -c %a "$0") "$2"' >srv/s; echo 'id -u' >srv/id"#);
-    let said = |arguments| host.run("cmd.script", &arguments, false).changes["stdout"].take();
-    assert_eq!(said(json!({"name": "salt://s a $((1+1))", "cwd": host.real("")})), "500 2");
+    let stdout_of = |arguments| host.run("cmd.script", &arguments, false).changes["stdout"].take();
+    assert_eq!(stdout_of(json!({"name": "salt://s a $((1+1))", "cwd": host.real("")})), "500 2");
     assert_eq!(host.call("cmd.script salt://s 'a $(id)'")["stdout"], "500 $(id)");
     assert_eq!(host.sh("ls -A"), "srv");
     if is_root() {
-        assert_eq!(said(json!({"name": "x", "source": "salt://id", "runas": "daemon"})), "1");
+        assert_eq!(stdout_of(json!({"name": "x", "source": "salt://id", "runas": "daemon"})), "1");
     }
 }
 
@@ -106,7 +115,11 @@ fn functions_run_as_states_in_both_forms() {
     for state in [
         json!({"name": "file.touch", "m_name": "/f"}),
         json!({"name": "file.append", "path": "/f", "args": ["a"]}),
-        json!({"name": "x", "file.append:1": ["/f", "b"], "file.append:2": [{"path": "/f"}, {"args": "c"}]}),
+        json!({
+            "name": "x",
+            "file.append:1": ["/f", "b"],
+            "file.append:2": [{"path": "/f"}, {"args": "c"}],
+        }),
     ] {
         host.holds("module.wait", state.clone());
         assert!(host.run("module.run", &state, true).may_run);

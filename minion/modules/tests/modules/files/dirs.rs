@@ -1,4 +1,4 @@
-//! States about directories, links and whole paths.
+//! Tests of the states that manage directories, links and entire paths.
 
 use super::sandbox::{Sandbox, with};
 use serde_json::json;
@@ -9,7 +9,10 @@ fn clean_keeps_what_required_states_manage_and_what_is_excluded() {
         "mkdir -p d/x d/y d/r srv/r out; touch d/f d/g d/x/keep d/x/go d/y/go d/r/a d/r/b srv/r/a \
          out/f; ln -s /out d/l",
     );
-    let required = json!([{"fun": "managed", "name": "/d/f"}, {"fun": "recurse", "name": "/d/r", "source": "salt://r"}]);
+    let required = json!([
+        {"fun": "managed", "name": "/d/f"},
+        {"fun": "recurse", "name": "/d/r", "source": "salt://r"},
+    ]);
     host.converges(
         "file.directory",
         json!({"name": "/d/", "clean": true, "exclude_pat": "*/keep", "__required__": required}),
@@ -36,7 +39,12 @@ fn paths_are_made_copied_moved_linked_and_removed() {
     let host = Sandbox::new("");
     host.converges(
         "file.touch",
-        json!({"name": "/a/f", "makedirs": true, "atime": 4_000_000_001u64, "mtime": 4_000_000_000u64}),
+        json!({
+            "name": "/a/f",
+            "makedirs": true,
+            "atime": 4_000_000_001u64,
+            "mtime": 4_000_000_000u64,
+        }),
     );
     host.converges("file.copy", json!({"name": "/b", "source": "/a"}));
     host.converges("file.rename", json!({"name": "/c", "source": "/b"}));
@@ -51,7 +59,7 @@ fn paths_are_made_copied_moved_linked_and_removed() {
 fn what_would_destroy_something_unasked_is_refused() {
     let host = Sandbox::new("mkdir d srv/d; touch f d/f; ln -s f l");
     let link = json!({"name": "/f", "target": "x"});
-    for (state, arguments, says) in [
+    for (state, arguments, expected_error) in [
         ("file.absent", json!({"name": "/d/.."}), "Refusing to make"),
         (
             "file.directory",
@@ -109,6 +117,6 @@ fn what_would_destroy_something_unasked_is_refused() {
         ("file.exists", json!({"name": "/no"}), "Specified path /no does not exist"),
         ("file.missing", json!({"name": "/f"}), "Specified path /f exists"),
     ] {
-        host.refuses(state, arguments, says);
+        host.refuses(state, arguments, expected_error);
     }
 }

@@ -1,4 +1,4 @@
-//! States that edit a part of a file.
+//! Tests of the states that edit part of a file.
 
 use super::sandbox::{Sandbox, with};
 use serde_json::json;
@@ -17,7 +17,12 @@ fn edits_leave_bytes_that_are_no_utf8_alone() {
     edit("file.uncomment", json!({"regex": "^on$"}));
     edit(
         "file.blockreplace",
-        json!({"marker_start": "<", "marker_end": ">", "content": "x", "insert_before_match": "80$"}),
+        json!({
+            "marker_start": "<",
+            "marker_end": ">",
+            "content": "x",
+            "insert_before_match": "80$",
+        }),
     );
     host.sh(
         r"printf '[1]\n\377\364\217\277\277\non\n#off\n<\nx\n>\nPort 80\na (b)\n' | cmp - f >&2",
@@ -35,7 +40,7 @@ fn a_file_that_an_earlier_state_may_bring_is_foretold_and_then_missed() {
 #[test]
 fn wrong_edits_are_refused() {
     let host = Sandbox::new(r"printf '%060d' 0 >f; printf 'a\0' >binary");
-    for (state, arguments, says) in [
+    for (state, arguments, expected_error) in [
         ("file.replace", json!({"pattern": "(", "repl": ""}), "is no regular expression"),
         ("file.replace", json!({"pattern": "0", "repl": r"\1"}), "has an unknown escape or group"),
         ("file.replace", json!({"pattern": "0", "repl": null}), "repl is missing"),
@@ -51,7 +56,7 @@ fn wrong_edits_are_refused() {
         ("file.blockreplace", json!({}), "Markers were not found in file"),
         ("file.blockreplace", json!({"marker_start": "0"}), "Unterminated marked block"),
     ] {
-        host.refuses(state, with(&json!({"name": "/f"}), arguments), says);
+        host.refuses(state, with(&json!({"name": "/f"}), arguments), expected_error);
     }
 }
 
@@ -98,7 +103,15 @@ fn an_indented_line_is_commented_too() {
 #[test]
 fn a_line_needs_one_clear_place() {
     let host = Sandbox::new(r"printf 'a1\r\n  b\r\nc\r\na2\r\n' > f");
-    let line = |after: &str, before: &str| json!({"name": "/f", "mode": "ensure", "content": "x", "after": after, "before": before});
+    let line = |after: &str, before: &str| {
+        json!({
+            "name": "/f",
+            "mode": "ensure",
+            "content": "x",
+            "after": after,
+            "before": before,
+        })
+    };
     host.refuses("file.line", line("a", ""), "make its pattern narrower");
     host.refuses("file.line", line("z", ""), "No line matches before or after");
     host.refuses("file.line", line("a1", "a2"), "At most one line may stand between");

@@ -1,5 +1,5 @@
-//! Full disks, killed runs and hostile users: the old file stays whole, the state says why, and the
-//! next run goes on.
+//! Tests of file states with full disks, killed runs and hostile users. In each case the old file
+//! must stay intact, the state must report the reason, and the next run must finish the work.
 
 use super::sandbox::{Sandbox, is_root, sh};
 use crate::common::{INNER, again, context, may_mount};
@@ -18,6 +18,7 @@ fn a_full_disk_fails_the_state_and_keeps_the_old_file() {
          tar -C srv -cf srv/r.tar r; cp -r srv/r other",
     );
 
+    // Each state fails without changes while `/d` is full, and succeeds once there is space.
     for (state, arguments) in [
         ("file.managed", json!({"name": "/d/f", "source": "salt://r/f"})),
         ("file.append", json!({"name": "/d/f", "text": "more"})),
@@ -35,11 +36,14 @@ fn a_full_disk_fails_the_state_and_keeps_the_old_file() {
         host.converges(state, arguments);
     }
 
+    // An extraction that ran out of space is repeated, although its `if_missing` path now exists.
     let archive = json!({"name": "/d", "source": "salt://r.tar", "if_missing": "/d/r"});
     host.sh("! cat /dev/zero >d/filler");
     host.fails("archive.extracted", archive.clone(), "No space left on device");
     host.sh("test -e d/r/f; rm d/filler");
     host.converges("archive.extracted", archive);
+
+    // Renaming works across file systems, and a bind-mounted file is rewritten in place.
     host.converges("file.rename", json!({"name": "/moved", "source": "/d/r"}));
     host.sh("cmp moved/f srv/r/f; touch mounted; mount --bind d/f mounted");
     host.converges("file.managed", json!({"name": "/mounted", "contents": "in place"}));
@@ -49,6 +53,8 @@ fn a_full_disk_fails_the_state_and_keeps_the_old_file() {
 #[test]
 fn a_run_that_is_killed_while_it_writes_leaves_the_old_file_and_no_readable_part() {
     let file = json!({"name": "/d/f", "source": "/big"});
+
+    // In the child process, copy the large file. The file size limit kills the process.
     if let Ok(root) = std::env::var(INNER) {
         let host = HostMut::new(context(), root, Rc::new(NoTree));
         find_state("file.managed").expect("a state").run(
@@ -61,17 +67,21 @@ fn a_run_that_is_killed_while_it_writes_leaves_the_old_file_and_no_readable_part
 
     let host = Sandbox::new("mkdir d; echo old >d/f; seq 9999 >big");
 
-    // SIGXFSZ ends the process in the middle of the file.
+    // `SIGXFSZ` kills the child in the middle of the file. The old file is intact, and only its
+    // owner can read the partial temporary file.
     assert_eq!(
         again("ulimit -c 0; ulimit -f 8; exec env --default-signal", &host.real("")).status.code(),
         None
     );
     assert_eq!(host.sh("cat d/f; stat -c %a d/.saltern-*"), "old\n600");
 
+    // While a process holds a lock on the temporary file, other runs leave it alone.
     let writer = std::fs::File::open(host.sh("echo $PWD/d/.saltern-*")).expect("the part");
     writer.lock().expect("locked");
     host.converges("file.managed", json!({"name": "/d/f", "contents": "of another job"}));
     host.sh("test -s d/.saltern-*");
+
+    // Once the lock is released, the next run removes the temporary file.
     writer.unlock().expect("unlocked");
     host.converges("file.managed", file);
     assert_eq!(host.sh("ls -A d"), "f");
@@ -79,18 +89,20 @@ fn a_run_that_is_killed_while_it_writes_leaves_the_old_file_and_no_readable_part
 
 #[test]
 fn a_link_that_appears_between_look_and_act_is_not_followed() {
-    for more in
+    for options in
         [json!({"recurse": ["mode"], "mode": 777}), json!({"clean": true, "exclude_pat": "*/keep"})]
     {
         let host = Sandbox::new("mkdir -p d/sub etc; touch d/sub/shadow d/sub/keep etc/shadow");
         let state = find_state("file.directory").expect("a state");
-        let arguments = super::sandbox::with(&more, json!({"name": "/d"}));
-        let found = (state.look)(
+        let arguments = super::sandbox::with(&options, json!({"name": "/d"}));
+        let outcome = (state.look)(
             &host.host,
             &state.bind(arguments.as_object().expect("a mapping")).expect("bound"),
         );
+
+        // After the check, replace the subdirectory with a link to `/etc`.
         host.sh("rm -r d/sub; ln -s ../etc d/sub");
-        found.expect("looked").act(&host.host).expect("acted");
+        outcome.expect("looked").act(&host.host).expect("acted");
         assert_eq!(host.sh("stat -c %a etc etc/shadow"), "755\n644");
     }
 }
@@ -110,6 +122,8 @@ fn a_stopped_run_ends_its_command_and_changes_no_more() {
     let host = Sandbox::new("mkfifo started");
     let stopper = host.host.stopper();
     let root = host.real("");
+
+    // Dropping the stopper stops the run. The thread drops it once the command has started.
     std::thread::spawn(move || drop((sh(root.as_ref(), "cat started"), stopper)));
     host.fails(
         "cmd.run",
@@ -160,11 +174,13 @@ fn root_does_not_write_through_a_link_that_a_user_planted() {
             "mkdir -p d etc srv/r/sub; echo secret >etc/f; touch srv/r/f srv/r/sub/f; \
              tar -C srv/r -cf a.tar sub/f",
         );
+
+        // While the link belongs to uid 1, the state fails and the link's target is untouched.
         host.sh(&format!("{plant}; chown -h 1 d/*"));
         host.fails(state, arguments.clone(), "that belongs to uid 1");
         assert_eq!(host.sh("cat etc/f; stat -c %u etc/f; chown -h 0 d/*"), "secret\n0");
 
-        // Root's links are followed as long as their directory is root's too.
+        // A link that belongs to root is followed if its directory belongs to root too.
         let mut arguments = arguments;
         arguments.as_object_mut().expect("a mapping").remove("user");
         host.sh("chown 0 d");
@@ -176,7 +192,8 @@ fn root_does_not_write_through_a_link_that_a_user_planted() {
 fn an_edited_file_does_not_inherit_the_default_acl_of_its_directory() {
     let host = Sandbox::new("echo a >srv/f");
 
-    // Version 2; then tag, rights and id for the owner, user 1, the group, the mask and others.
+    // Build an ACL in the kernel's binary format. Version 2 is followed by a tag, permissions and
+    // an id for each of the owner, user 1, the group, the mask and others.
     let acl = hex::decode(
         "02000000 01000700ffffffff 0200070001000000 04000500ffffffff 10000700ffffffff \
          20000000ffffffff"
@@ -189,9 +206,11 @@ fn an_edited_file_does_not_inherit_the_default_acl_of_its_directory() {
         &acl.expect("digits"),
         rustix::fs::XattrFlags::empty(),
     ) {
-        return eprintln!("skipped: this file system has no ACLs: {error}");
+        eprintln!("skipped: this file system has no ACLs: {error}");
+        return;
     }
 
+    // `ls` marks files that have an ACL with `+`. Only the new file may have one.
     host.converges("file.append", json!({"name": "/srv/f", "text": "b"}));
     assert_eq!(host.sh("touch srv/new; ls -l srv | grep -c +"), "1");
 }

@@ -1,4 +1,5 @@
-//! `file.*` as operators type it.
+//! Tests of the `file.*` execution functions, called with command lines as an operator would type
+//! them.
 
 use super::sandbox::Sandbox;
 use serde_json::json;
@@ -9,6 +10,7 @@ fn files_are_changed_and_asked_about() {
         "mkdir etc; echo me:x:$(id -u):0::/d:/bin/sh >etc/passwd; echo us:x:$(id -g): >etc/group",
     );
 
+    // Call the functions that change files, one after another.
     let changes = "mkdir /d mode=0750; makedirs /e/x/f; write ~me/f one 007; append /d/f args=a=b; \
                    prepend /d/f zero; replace /d/f one two backup=False; \
                    replace /d/f two no dry_run=True; comment /d/f ^[zt] backup=False; \
@@ -16,10 +18,13 @@ fn files_are_changed_and_asked_about() {
                    chgrp /d/f us; symlink d/f /l; lchown /l me us; copy /d /c recurse=True; \
                    move /c /e; rename /e/c/f /g; rmdir /e/c; truncate /g 0; \
                    blockreplace /g A B x True; link /g /h; touch /e/x/old mtime=5";
-    changes.split(';').for_each(|line| drop(host.call(&format!("file.{}", line.trim()))));
+    for line in changes.split(';') {
+        host.call(&format!("file.{}", line.trim()));
+    }
 
+    // Check the result with the functions that inspect files.
     let hash = host.sh("sha256sum g | cut -c-64");
-    for (line, expect) in [
+    for (line, expected) in [
         ("read /l", json!("#zero\ntwo\n007\na=b\n")),
         ("read /h", json!("A\nxB\n")),
         ("get_mode /g", json!("0600")),
@@ -45,7 +50,7 @@ fn files_are_changed_and_asked_about() {
         ("remove /e", json!(true)),
         ("remove /e", json!(false)),
     ] {
-        assert_eq!(host.call(&format!("file.{line}")), expect, "{line}");
+        assert_eq!(host.call(&format!("file.{line}")), expected, "{line}");
     }
 
     assert_eq!(host.call("file.grep /d/* TWO -i -A1")["stdout"], "two\n007");
@@ -54,7 +59,7 @@ fn files_are_changed_and_asked_about() {
 #[test]
 fn a_function_does_no_more_than_its_name_says() {
     let host = Sandbox::new("touch f srv/f");
-    for (line, says) in [
+    for (line, expected_error) in [
         ("file.find / delete=f", "it has no parameter"),
         ("file.find / size=big", "is no amount such as"),
         ("file.find / print=all", "print has no column"),
@@ -73,6 +78,6 @@ fn a_function_does_no_more_than_its_name_says() {
         ("git.ls_remote remote=ext::id", "not allowed"),
         ("no.such", "'no.such' is not available."),
     ] {
-        host.call_fails(line, says);
+        host.call_fails(line, expected_error);
     }
 }

@@ -1,4 +1,5 @@
-//! `git.*`, against a repository in the directory `up`.
+//! Tests of the `git.*` states and functions. The upstream repository is the sandbox's directory
+//! `up`.
 
 use super::sandbox::{Sandbox, with};
 use serde_json::{Value, json};
@@ -7,7 +8,10 @@ const LATEST: &str = "git.latest";
 
 const COMMIT: &str = "git -c user.name=a -c user.email=a@b commit -qam next";
 
-/// `main` has "2" in the file `f`; the branch `old` and the tag `v1` have "1".
+/// Creates a sandbox with an upstream repository, and returns it with the state arguments that
+/// clone the repository to `/w`.
+///
+/// The file `f` contains "2" on the branch `main`, and "1" on the branch `old` and at the tag `v1`.
 fn upstream() -> (Sandbox, Value) {
     let host = Sandbox::new(&format!(
         "git init -b main up; cd up; echo 1 >f; git add f; {COMMIT}; git branch old
@@ -20,6 +24,8 @@ fn upstream() -> (Sandbox, Value) {
 #[test]
 fn a_clone_follows_its_remote_and_loses_nothing_unless_forced() {
     let (host, clone) = upstream();
+
+    // A directory with other content is replaced only with `force_clone`.
     host.sh("mkdir w; touch w/x");
     host.refuses(LATEST, clone.clone(), "is non-empty and is not a git repository");
     host.refuses(
@@ -28,6 +34,8 @@ fn a_clone_follows_its_remote_and_loses_nothing_unless_forced() {
         "No revision matching",
     );
     host.converges(LATEST, with(&clone, json!({"force_clone": true})));
+
+    // The clone follows new commits and tags, unless `update_head` is off.
     host.sh(&format!("cd up; echo 3 >f; {COMMIT}"));
     host.holds(LATEST, with(&clone, json!({"update_head": false})));
     host.sh("cd up; git tag v3; git tag -d v1");
@@ -35,6 +43,7 @@ fn a_clone_follows_its_remote_and_loses_nothing_unless_forced() {
     assert_eq!([&changes["new_tags"][0], &changes["deleted_tags"][0]], ["v3", "v1"]);
     assert_eq!(host.sh("cat w/f; echo mine >w/f"), "3");
 
+    // Local edits and a rewritten upstream history are not overridden by default.
     host.holds(LATEST, with(&clone, json!({"force_reset": "remote-changes"})));
     host.sh(&format!("cd up; echo 4 >f; {COMMIT}"));
     host.fails(LATEST, clone.clone(), "would discard uncommitted changes: set force_reset");
@@ -42,6 +51,7 @@ fn a_clone_follows_its_remote_and_loses_nothing_unless_forced() {
     host.fails(LATEST, clone.clone(), "set force_fetch to follow it");
     assert_eq!(host.sh("cat w/f"), "mine");
 
+    // The force options override both. An older revision needs its own branch.
     host.converges(LATEST, with(&clone, json!({"force_reset": true, "force_fetch": true})));
     host.fails(LATEST, with(&clone, json!({"rev": "old"})), "no fast-forward");
     host.converges(LATEST, with(&clone, json!({"rev": "old", "branch": "b"})));
@@ -59,13 +69,13 @@ fn tags_commits_shallow_clones_and_mirrors_are_kept() {
         json!({"rev": "v1"}),
         json!({"target": "/c", "rev": host.sh("git -C up rev-parse --short old")}),
     ];
-    for more in moving.iter().chain(&fixed) {
-        host.converges(LATEST, with(&clone, more.clone()));
+    for overrides in moving.iter().chain(&fixed) {
+        host.converges(LATEST, with(&clone, overrides.clone()));
     }
 
     host.sh(&format!("cd up; echo 3 >f; {COMMIT}"));
-    for more in moving {
-        host.converges(LATEST, with(&clone, more));
+    for overrides in moving {
+        host.converges(LATEST, with(&clone, overrides));
     }
 
     assert_eq!(
@@ -80,11 +90,11 @@ fn tags_commits_shallow_clones_and_mirrors_are_kept() {
 #[test]
 fn a_clone_that_was_killed_is_completed() {
     let (host, clone) = upstream();
-    for left in ["git init -b main w", "git clone --no-checkout up w"] {
-        host.sh(left);
+    for partial_clone in ["git init -b main w", "git clone --no-checkout up w"] {
+        host.sh(partial_clone);
         host.converges(LATEST, clone.clone());
         assert_eq!(host.sh("cat w/f; rm -rf w"), "2");
-        host.sh(left);
+        host.sh(partial_clone);
         host.converges("git.cloned", clone.clone());
         assert_eq!(host.sh("cat w/f; rm -rf w"), "2");
     }
@@ -102,13 +112,16 @@ fn a_clone_is_configured_and_worked_in_by_hand() {
     host.converges("git.config_unset", with(&key, json!({"value_regex": "2"})));
     assert_eq!(host.call("git.config_get a.b /w all=True"), json!(["-1"]));
 
+    // Commit and push a change in `/w`, and pull it into a second clone `/c`.
     host.sh("echo x | tee w/f w/g");
     assert_eq!(host.call("git.status /w"), json!({"modified": ["f"], "untracked": ["g"]}));
     let lines = "clone / @/up c; config_set user.name a cwd=/w; config_set user.email b cwd=/w; \
                  reset /w --hard; add /w g; commit /w more; merge /w main; push /w origin old; \
                  fetch /c; checkout /c old; pull /c --ff-only; branch /c b; init /i True; \
                  config_unset a.b cwd=/w";
-    lines.split(';').for_each(|line| drop(host.call(&format!("git.{}", line.trim()))));
+    for line in lines.split(';') {
+        host.call(&format!("git.{}", line.trim()));
+    }
     assert_eq!(host.sh("cat c/f c/g; test -d i/refs"), "2\nx");
     assert_eq!(host.call("git.revision /c"), host.call("git.ls_remote /c")["refs/heads/old"]);
     assert_eq!(host.call("git.list_branches /c"), json!(["b", "main", "old"]));
@@ -117,6 +130,7 @@ fn a_clone_is_configured_and_worked_in_by_hand() {
         ["old", "v1"]
     );
 
+    // Credentials in remote URLs are redacted.
     host.sh("git -C c remote add x https://me:pw@example.org/x");
     assert_eq!(host.call("git.remotes /c")["x"]["push"], "https://<redacted>@example.org/x");
 }
@@ -140,7 +154,7 @@ fn submodules_are_checked_out() {
 #[test]
 fn work_that_is_on_no_branch_or_in_no_index_is_kept() {
     let (host, clone) = upstream();
-    for (work, says) in [
+    for (work, expected_error) in [
         ("git init -b main w; echo mine >w/f".to_owned(), "would be overwritten"),
         (
             format!("git clone up w; cd w; echo mine >f; {COMMIT}; rm .git/index"),
@@ -152,7 +166,7 @@ fn work_that_is_on_no_branch_or_in_no_index_is_kept() {
         ),
     ] {
         host.sh(&work);
-        host.fails(LATEST, with(&clone, json!({"branch": "main"})), says);
+        host.fails(LATEST, with(&clone, json!({"branch": "main"})), expected_error);
         assert_eq!(host.sh("cat w/f; rm -rf w"), "mine");
     }
 }

@@ -1,4 +1,5 @@
-//! `file.managed`, `file.serialize`, `file.accumulated`, and where content comes from.
+//! Tests of `file.managed`, `file.serialize` and `file.accumulated`, and of the sources of file
+//! content.
 
 use super::sandbox::{Sandbox, allows, is_root, with};
 use serde_json::json;
@@ -14,6 +15,8 @@ fn a_file_gets_content_and_mode_and_keeps_what_is_not_named() {
         MANAGED,
         with(&file, json!({"contents": ["one", true], "mode": 640, "makedirs": true})),
     );
+
+    // New content keeps the mode, and the old content is backed up.
     let changes =
         host.converges(MANAGED, with(&file, json!({"contents": "one\ntwo", "backup": "minion"})));
     assert_eq!(changes, json!({"diff": "--- \n+++ \n@@ -1,2 +1,2 @@\n one\n-True\n+two\n"}));
@@ -22,6 +25,7 @@ fn a_file_gets_content_and_mode_and_keeps_what_is_not_named() {
         "750\n640\n700\none\nTrue"
     );
 
+    // Content can come from the pillar, and the diff can be hidden.
     let changes = host.converges(
         MANAGED,
         with(&file, json!({"contents_pillar": ["key", "port"], "show_changes": false})),
@@ -31,6 +35,7 @@ fn a_file_gets_content_and_mode_and_keeps_what_is_not_named() {
         (json!({"diff": "<show_changes=False>"}), "secret\n80".into())
     );
 
+    // A change of only order and comments does not trigger requisites (`skip_req`).
     let reordered = |text| {
         with(
             &file,
@@ -41,6 +46,7 @@ fn a_file_gets_content_and_mode_and_keeps_what_is_not_named() {
     assert!(host.run(MANAGED, &reordered("80# port\nsecret"), false).skip_req);
     assert!(!host.run(MANAGED, &reordered("81\nsecret"), false).skip_req);
 
+    // Content is written in the requested encoding.
     for (encoding, bytes) in
         [("latin-1", " e9 3f 0a"), ("cp1252", " e9 80 0a"), ("utf-16", " ff fe e9 00 ac 20 0a 00")]
     {
@@ -68,7 +74,7 @@ fn large_files_are_compared_to_their_end() {
 #[test]
 fn what_cannot_be_done_is_refused_before_anything_is_written() {
     let host = Sandbox::new("echo old >f; mkfifo pipe");
-    for (arguments, says) in [
+    for (arguments, expected_error) in [
         (json!({"name": "f"}), "is not an absolute path. Usage: file.managed(name, source=None, "),
         (json!({"name": "/srv"}), "Specified target /srv is a directory"),
         (json!({"name": "/pipe", "contents": "x"}), "it is no regular file"),
@@ -90,7 +96,7 @@ fn what_cannot_be_done_is_refused_before_anything_is_written() {
         (json!({"source": "/no"}), "Local file source /no does not exist"),
         (json!({"source": ["salt://no", "/no"]}), "none of the specified sources were found"),
     ] {
-        host.refuses(MANAGED, with(&json!({"name": "/f"}), arguments), says);
+        host.refuses(MANAGED, with(&json!({"name": "/f"}), arguments), expected_error);
     }
 
     host.converges(MANAGED, json!({"name": "/f", "contents": "y", "check_cmd": "grep y"}));
@@ -132,6 +138,9 @@ fn a_download_needs_its_hash_and_happens_once() {
     let host = Sandbox::new("cd srv; echo a >a; echo b >b; sha512sum a b >SUMS");
     let (url, requests) = host.serve();
     let file = json!({"name": "/f", "source": format!("{url}/a").replace("//", "//me:pw@")});
+
+    // A missing, malformed or wrong hash is rejected. The URL's credentials are sent, but not
+    // shown.
     host.refuses(
         MANAGED,
         file.clone(),
@@ -145,12 +154,14 @@ fn a_download_needs_its_hash_and_happens_once() {
     );
     assert!(requests.try_iter().last().expect("a request").contains("Basic bWU6cHc="));
 
+    // With the right hash, all runs together download the file once.
     host.converges(
         MANAGED,
         with(&file, json!({"source_hash": host.sh("md5sum srv/a | cut -c-32")})),
     );
     assert_eq!(requests.try_iter().count(), 1);
 
+    // A list of sources skips missing URLs, and a hash can come from a checksum file.
     let [gone, b, sums] = ["gone", "b", "SUMS"].map(|name| format!("{url}/{name}"));
     host.converges(MANAGED, json!({"name": "/f", "source": [gone, {b: sums}]}));
     assert_eq!(host.sh("cat f"), "b");
@@ -171,7 +182,12 @@ fn a_signature_has_to_be_good_and_by_the_right_key() {
         keys.real("")
     ));
 
-    let file = json!({"name": "/f", "source": "salt://a", "signature": "salt://a.sig", "gnupghome": keys.real("")});
+    let file = json!({
+        "name": "/f",
+        "source": "salt://a",
+        "signature": "salt://a.sig",
+        "gnupghome": keys.real(""),
+    });
     for wrong in [
         json!({"source": "salt://b"}),
         json!({"signed_by_all": [key, "00"]}),
@@ -202,7 +218,8 @@ fn flags_and_extended_attributes_outlast_new_content() {
     };
 
     if let Err(error) = set("security.selinux", "u:r:old_t:s0:c1") {
-        return eprintln!("skipped: this machine refuses a made-up label: {error}");
+        eprintln!("skipped: this machine refuses a made-up label: {error}");
+        return;
     }
 
     let changes = host

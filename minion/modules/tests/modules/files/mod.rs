@@ -1,4 +1,5 @@
-//! States and functions that work on files and run commands, each in a root directory of its own.
+//! Tests of the states and functions that work on files and run commands. Each test has its own
+//! root directory.
 
 mod archive;
 mod cmd;

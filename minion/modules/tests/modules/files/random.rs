@@ -1,5 +1,6 @@
-//! Random directories with a random state for each, and the laws that hold for all of them.
-//! `long::files` gives the same to stock Salt.
+//! Property tests that run a random file state on a random directory tree.
+//!
+//! `long::files` runs the same cases with stock Salt and compares the results.
 
 use super::sandbox::{Directory, is_root, snapshot};
 use crate::common::context;
@@ -13,6 +14,7 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::LazyLock;
 
+/// The lines from which random file content is built.
 const LINES: [&str; 12] = [
     "a = 1",
     "a=2",
@@ -28,20 +30,22 @@ const LINES: [&str; 12] = [
     "BEGIN\nold\nEND",
 ];
 
-/// Only root can give files away.
+/// Whether the cases include file ownership. Only root can change the owner of a file.
 static HAS_OWNERS: LazyLock<bool> = LazyLock::new(is_root);
 
-/// A state, and the directory that it works in. Its sources lie in `srv/SEED` beside that
-/// directory.
+/// A random test case, consisting of a state and the directory that it works on. The state's
+/// `salt://` sources are in `srv/SEED`, next to that directory.
 pub struct Case {
     pub dir: PathBuf,
     pub function: &'static str,
     pub arguments: Value,
 }
 
+/// A deterministic source of random choices.
 struct Dice(blake3::OutputReader);
 
 impl Dice {
+    /// Returns a random number in `0..limit`.
     fn below(&mut self, limit: usize) -> usize {
         let mut byte = [0];
         self.0.fill(&mut byte);
@@ -52,18 +56,25 @@ impl Dice {
         items[self.below(items.len())].clone()
     }
 
+    /// Returns random file content of up to six lines, sometimes without a final newline.
     fn text(&mut self) -> String {
         let lines: Vec<&str> = (0..self.below(7)).map(|_| self.pick(&LINES)).collect();
         lines.join("\n") + self.pick(&["\n", "\n", "\n", ""])
     }
 
-    /// `f` is always a file and `d` a directory; the others are anything or nothing. A source has
-    /// only what a state tree can hold.
+    /// Fills `dir` with random files, links and directories, nested up to `depth` levels.
+    ///
+    /// The entry `f` is always a file and `d` always a directory. Other entries have a random type
+    /// or are missing. If `is_source` is true, only entries that a state tree can hold are created,
+    /// so names are UTF-8 and links point to a file.
     fn fill(&mut self, dir: &Path, depth: usize, is_source: bool) {
         fs::create_dir_all(dir).expect("a directory");
-        let odd: &[u8] = if is_source { "é x".as_bytes() } else { b"\xff\xfe x" };
-        for name in [b"f", b"d", b"a", b"b", odd] {
+        let unusual_name: &[u8] = if is_source { "é x".as_bytes() } else { b"\xff\xfe x" };
+        for name in [b"f", b"d", b"a", b"b", unusual_name] {
             let path = dir.join(OsStr::from_bytes(name));
+
+            // The kinds are `f` for a file, `d` for a directory, `l` for a link and `-` for no
+            // entry.
             let kind = if name == b"f" || name == b"d" { name[0] } else { self.pick(b"ffdl---") };
             match kind {
                 b'f' => fs::write(&path, self.text()).expect("a file"),
@@ -94,7 +105,8 @@ impl Dice {
 }
 
 impl Case {
-    /// The same seed gives the same case in any `base`.
+    /// Generates the case for `seed` and creates its files under `base`. A seed always gives the
+    /// same case, whatever `base` is.
     pub fn new(base: &Path, seed: u32) -> Self {
         let mut dice = Dice(blake3::Hasher::new().update(&seed.to_le_bytes()).finalize_xof());
         let dir = base.join(seed.to_string());
@@ -105,6 +117,7 @@ impl Case {
             dice.fill(&base.join(format!("srv/{seed}")), 1, true);
         }
 
+        // Pick a value for each argument. An optional one, marked with `?`, is set in 2 of 5 cases.
         let mut arguments = json!({});
         for (key, values) in choices.as_object().expect("a mapping") {
             let is_possible = *HAS_OWNERS || !matches!(key.as_str(), "user?" | "group?" | "group");
@@ -117,6 +130,7 @@ impl Case {
         Self { dir, function, arguments }
     }
 
+    /// Runs the case's state, as a dry run if `test` is true.
     pub fn run(&self, test: bool) -> StateResult {
         let host = HostMut::new(context(), "/", Rc::new(Directory(self.dir.with_file_name("srv"))));
         find_state(self.function).expect("a state").run(
@@ -127,12 +141,15 @@ impl Case {
     }
 }
 
-/// Functions with the values to choose from for each argument. One that ends in `?` may be left
-/// out.
-fn states(dir: &Path, tree: &str, text: &str) -> Vec<(&'static str, Value)> {
+/// Returns the state functions that a random case can use, each with a mapping from argument name
+/// to the values to choose from. An argument whose name ends in `?` is optional.
+///
+/// `dir` is the directory that the states work on, `source_url` is the `salt://` URL of their
+/// sources, and `text` is random file content.
+fn states(dir: &Path, source_url: &str, text: &str) -> Vec<(&'static str, Value)> {
     let paths =
         |names: &str| json!(names.split(' ').map(|name| dir.join(name)).collect::<Vec<_>>());
-    let any = paths("f d a b d/a a/b new new/x/y");
+    let any_path = paths("f d a b d/a a/b new new/x/y");
     let files = paths("f d/f d/d/f a");
     let dirs = paths("d d d/d a new new/x");
     let modes = json!(["0644", 600, "4750"]);
@@ -159,29 +176,62 @@ fn states(dir: &Path, tree: &str, text: &str) -> Vec<(&'static str, Value)> {
         (
             "file.managed",
             json!({
-                "name": any, "contents?": [text, ["x", 1, true], 5], "contents_newline?": no, "mode?": modes, "user?": user,
-                "group?": group, "makedirs?": yes, "dir_mode?": dir_modes, "replace?": no, "create?": [true, false],
+                "name": any_path,
+                "contents?": [text, ["x", 1, true], 5],
+                "contents_newline?": no,
+                "mode?": modes,
+                "user?": user,
+                "group?": group,
+                "makedirs?": yes,
+                "dir_mode?": dir_modes,
+                "replace?": no,
+                "create?": [true, false],
             }),
         ),
         (
             "file.managed",
             json!({
-                "name": any, "source": [format!("{tree}/f"), [format!("{tree}/no"), format!("{tree}/d/f")], dir.join("d/d/f")],
-                "mode?": ["keep", "0640"], "user?": user, "makedirs?": yes, "follow_symlinks?": no,
+                "name": any_path,
+                "source": [
+                    format!("{source_url}/f"),
+                    [format!("{source_url}/no"), format!("{source_url}/d/f")],
+                    dir.join("d/d/f"),
+                ],
+                "mode?": ["keep", "0640"],
+                "user?": user,
+                "makedirs?": yes,
+                "follow_symlinks?": no,
             }),
         ),
         (
             "file.directory",
             json!({
-                "name": any, "mode?": dir_modes, "user?": user, "group?": group, "makedirs?": yes, "force?": yes,
-                "allow_symlink?": no, "backupname?": paths("old"), "follow_symlinks?": yes,
+                "name": any_path,
+                "mode?": dir_modes,
+                "user?": user,
+                "group?": group,
+                "makedirs?": yes,
+                "force?": yes,
+                "allow_symlink?": no,
+                "backupname?": paths("old"),
+                "follow_symlinks?": yes,
             }),
         ),
         (
             "file.directory",
             json!({
-                "name": dirs, "dir_mode?": dir_modes, "file_mode?": modes, "user?": user, "group?": group, "max_depth?": [0, 1],
-                "recurse": [["user", "group", "mode"], ["mode"], ["mode", "ignore_files"], ["user", "ignore_dirs"]],
+                "name": dirs,
+                "dir_mode?": dir_modes,
+                "file_mode?": modes,
+                "user?": user,
+                "group?": group,
+                "max_depth?": [0, 1],
+                "recurse": [
+                    ["user", "group", "mode"],
+                    ["mode"],
+                    ["mode", "ignore_files"],
+                    ["user", "ignore_dirs"],
+                ],
                 "children_only?": yes,
             }),
         ),
@@ -192,79 +242,146 @@ fn states(dir: &Path, tree: &str, text: &str) -> Vec<(&'static str, Value)> {
         (
             "file.recurse",
             json!({
-                "name": dirs, "source": [tree], "clean?": yes, "user?": user, "dir_mode?": dir_modes, "maxdepth?": [0, 1],
-                "file_mode?": ["keep", 640], "include_empty?": yes, "keep_symlinks?": yes, "force_symlinks": yes,
-                "include_pat?": ["*f", "E@^[df]"], "exclude_pat?": ["a*"], "replace?": [true, false],
-                // Salt makes the directories in a random order, on which an inherited group would
-                // depend.
+                "name": dirs,
+                "source": [source_url],
+                "clean?": yes,
+                "user?": user,
+                "dir_mode?": dir_modes,
+                "maxdepth?": [0, 1],
+                "file_mode?": ["keep", 640],
+                "include_empty?": yes,
+                "keep_symlinks?": yes,
+                "force_symlinks": yes,
+                "include_pat?": ["*f", "E@^[df]"],
+                "exclude_pat?": ["a*"],
+                "replace?": [true, false],
+                // Always set the group. Salt creates directories in a random order, and an
+                // inherited group would depend on that order.
                 "group": group,
             }),
         ),
         (
             "file.symlink",
             json!({
-                "name": any, "target": ["f", "./d/", "nothing"], "force?": yes, "makedirs?": yes, "backupname?": ["old"],
-                "user?": ["daemon"], "group?": group, "mode?": dir_modes, "inherit_user_and_group?": yes,
+                "name": any_path,
+                "target": ["f", "./d/", "nothing"],
+                "force?": yes,
+                "makedirs?": yes,
+                "backupname?": ["old"],
+                "user?": ["daemon"],
+                "group?": group,
+                "mode?": dir_modes,
+                "inherit_user_and_group?": yes,
             }),
         ),
-        ("file.absent", json!({"name": any})),
+        ("file.absent", json!({"name": any_path})),
         ("file.append", json!({"name": files, "text": lines})),
         ("file.prepend", json!({"name": files, "text": lines, "header?": yes})),
         (
             "file.replace",
             json!({
-                "name": files, "pattern": patterns, "repl": ["a = 1", r"[\g<0>]", r"x\ty\.", "", 7], "count?": [1, 2],
-                "flags?": [0, ["IGNORECASE", "MULTILINE"], ["DOTALL"]], "append_if_not_found?": yes, "backslash_literal?": yes,
-                "prepend_if_not_found?": [true, false], "not_found_content?": ["added"], "backup?": [false, ".old"],
+                "name": files,
+                "pattern": patterns,
+                "repl": ["a = 1", r"[\g<0>]", r"x\ty\.", "", 7],
+                "count?": [1, 2],
+                "flags?": [0, ["IGNORECASE", "MULTILINE"], ["DOTALL"]],
+                "append_if_not_found?": yes,
+                "backslash_literal?": yes,
+                "prepend_if_not_found?": [true, false],
+                "not_found_content?": ["added"],
+                "backup?": [false, ".old"],
                 "ignore_if_missing?": yes,
             }),
         ),
         (
             "file.blockreplace",
             json!({
-                "name": files, "marker_start": ["BEGIN"], "marker_end": ["END"], "content?": ["old", "x\ny\n"], "backup?": no,
-                "append_if_not_found?": yes, "insert_after_match?": ["^port"], "append_newline?": [true, false],
+                "name": files,
+                "marker_start": ["BEGIN"],
+                "marker_end": ["END"],
+                "content?": ["old", "x\ny\n"],
+                "backup?": no,
+                "append_if_not_found?": yes,
+                "insert_after_match?": ["^port"],
+                "append_newline?": [true, false],
             }),
         ),
         (
             "file.comment",
-            json!({"name": files, "regex": ["^a", r"^port \d+$"], "ignore_missing?": yes, "char?": [";"]}),
-        ),
-        (
-            "file.line",
             json!({
-                "name": files, "mode": ["replace", "delete"], "content": ["port 22", " x "], "match?": ["^a", "b +c$", "<x> (y)"],
-                "indent?": no, "create?": yes, "file_mode?": [640],
+                "name": files,
+                "regex": ["^a", r"^port \d+$"],
+                "ignore_missing?": yes,
+                "char?": [";"],
             }),
         ),
         (
             "file.line",
             json!({
-                "name": files, "mode": ["ensure", "insert"], "content": ["x", " old"], "after?": ["BEGIN", "b  c", "^a"],
-                "before": ["END", "port", "b  c"], "location?": ["start", "end"], "indent?": no,
+                "name": files,
+                "mode": ["replace", "delete"],
+                "content": ["port 22", " x "],
+                "match?": ["^a", "b +c$", "<x> (y)"],
+                "indent?": no,
+                "create?": yes,
+                "file_mode?": [640],
+            }),
+        ),
+        (
+            "file.line",
+            json!({
+                "name": files,
+                "mode": ["ensure", "insert"],
+                "content": ["x", " old"],
+                "after?": ["BEGIN", "b  c", "^a"],
+                "before": ["END", "port", "b  c"],
+                "location?": ["start", "end"],
+                "indent?": no,
             }),
         ),
         (
             "file.keyvalue",
             json!({
-                "name": files, "key_values": [{"a": 1}, {"port": 22, "b": "C"}, {"A": "x"}], "separator": ["=", " = ", " "],
-                "uncomment?": ["#", "# "], "count?": [1, -1], "append_if_not_found?": yes, "prepend_if_not_found?": yes,
-                "key_ignore_case?": yes, "value_ignore_case?": yes, "create_if_missing?": yes, "prune?": [true, false],
+                "name": files,
+                "key_values": [{"a": 1}, {"port": 22, "b": "C"}, {"A": "x"}],
+                "separator": ["=", " = ", " "],
+                "uncomment?": ["#", "# "],
+                "count?": [1, -1],
+                "append_if_not_found?": yes,
+                "prepend_if_not_found?": yes,
+                "key_ignore_case?": yes,
+                "value_ignore_case?": yes,
+                "create_if_missing?": yes,
+                "prune?": [true, false],
             }),
         ),
         ("file.uncomment", json!({"name": files, "regex": ["^a", r"port \d+$"], "backup?": no})),
         (
             "file.copy",
-            json!({"name": paths("a f new new/x"), "source": paths("b d d/f"), "force?": yes, "makedirs?": yes, "user?": ["daemon"], "mode?": [750]}),
+            json!({
+                "name": paths("a f new new/x"),
+                "source": paths("b d d/f"),
+                "force?": yes,
+                "makedirs?": yes,
+                "user?": ["daemon"],
+                "mode?": [750],
+            }),
         ),
         (
             "file.rename",
-            json!({"name": paths("a f new new/x"), "source": paths("b d d/f"), "force?": yes, "makedirs?": yes}),
+            json!({
+                "name": paths("a f new new/x"),
+                "source": paths("b d d/f"),
+                "force?": yes,
+                "makedirs?": yes,
+            }),
         ),
         (
             "ini.options_present",
             json!({
-                "name": files, "sections": [{"s": {"a": 3, "on": true}}, {"a": 3, "t": {"k": "v"}}], "no_spaces?": yes,
+                "name": files,
+                "sections": [{"s": {"a": 3, "on": true}}, {"a": 3, "t": {"k": "v"}}],
+                "no_spaces?": yes,
             }),
         ),
     ]
@@ -276,34 +393,39 @@ fn on_random_directories_a_look_foretells_each_change_and_a_second_run_makes_non
     for seed in 0..300 {
         let base = tempfile::tempdir().expect("a directory");
         let case = Case::new(base.path(), seed);
-        let about = format!("seed {seed}: {} {}", case.function, case.arguments);
-        let before = snapshot(&case.dir);
-        let foretold = case.run(true);
-        assert_eq!(snapshot(&case.dir), before, "the look wrote: {about}");
+        let description = format!("seed {seed}: {} {}", case.function, case.arguments);
 
+        // A dry run must not write.
+        let before = snapshot(&case.dir);
+        let predicted = case.run(true);
+        assert_eq!(snapshot(&case.dir), before, "the look wrote: {description}");
+
+        // Every real change must have been predicted and must be reported.
         let report = case.run(false);
         let after = snapshot(&case.dir);
         if after != before {
             assert!(
-                foretold.result.is_none() && report.changes != json!({}),
-                "{about}: {foretold:?} {report:?}"
+                predicted.result.is_none() && report.changes != json!({}),
+                "{description}: {predicted:?} {report:?}"
             );
             changed += 1;
         }
 
-        // A replacement may match its own pattern, and a forced copy is made each time. Through a
-        // link two sources share a file.
-        let repeats = matches!(case.function, "file.replace" | "file.copy")
-            // Each run takes the first line that matches.
+        // Some cases are not idempotent. A replacement may match its own pattern, and a forced copy
+        // is made each time. In `file.recurse`, a link (mode 120777) can make two sources write to
+        // the same file.
+        let may_change_again = matches!(case.function, "file.replace" | "file.copy")
+            // Without `before`, each run edits the first line that matches.
             || case.function == "file.line" && case.arguments["before"].is_null()
             || case.function == "file.recurse" && before.iter().any(|line| line.contains(" 120777 "));
 
-        if report.result == Some(true) && !repeats {
-            assert_eq!(foretold.result.is_none(), after != before, "{about}: {foretold:?}");
+        // In all other cases, the prediction must be exact and a second run must change nothing.
+        if report.result == Some(true) && !may_change_again {
+            assert_eq!(predicted.result.is_none(), after != before, "{description}: {predicted:?}");
             assert_eq!(
                 (case.run(false).changes, snapshot(&case.dir)),
                 (json!({}), after),
-                "{about}"
+                "{description}"
             );
         }
     }

@@ -1,5 +1,5 @@
-//! A host in a temporary directory, with its state tree in `srv/`, and the steps that every state
-//! has to pass.
+//! A test host in a temporary directory, with assertions for the behaviour that every state must
+//! have.
 
 use crate::common::context;
 use saltern_modules::{
@@ -16,13 +16,17 @@ use std::rc::Rc;
 use std::sync::mpsc;
 use tempfile::TempDir;
 
+/// A test host whose root is a temporary directory. Its state tree (`salt://`) is the subdirectory
+/// `srv/`.
 pub struct Sandbox {
     pub host: HostMut,
     dir: TempDir,
 }
 
-/// Files of a directory. Templates and serializers are the engine's: here a "template" is a list of
-/// variables, and gives their values.
+/// A fake state tree that serves the files of a local directory.
+///
+/// Real templates and serializers belong to the state engine, so they are stubbed here. A
+/// "template" is a list of variable names, and rendering it gives their values as a JSON array.
 pub struct Directory(pub PathBuf);
 
 impl Tree for Directory {
@@ -63,7 +67,7 @@ impl Tree for Directory {
 }
 
 impl Sandbox {
-    /// One that `script` has filled.
+    /// Creates a sandbox and runs the shell `script` in its root to set up the initial files.
     pub fn new(script: &str) -> Self {
         let dir = tempfile::tempdir().expect("a directory");
         sh(dir.path(), &format!("chmod 755 .; mkdir srv; {script}"));
@@ -73,16 +77,19 @@ impl Sandbox {
         }
     }
 
-    /// Where a path of the sandbox is for programs.
+    /// Returns the real location of the sandbox's absolute `path`, for use by external programs.
     pub fn real(&self, path: &str) -> String {
         format!("{}{path}", self.dir.path().display())
     }
 
+    /// Runs a shell script in the sandbox's root and returns its output. Panics if the script
+    /// fails.
     #[track_caller]
     pub fn sh(&self, script: &str) -> String {
         sh(self.dir.path(), script)
     }
 
+    /// Runs the state function `state` with `arguments`, as a dry run if `test` is true.
     pub fn run(&self, state: &str, arguments: &Value, test: bool) -> StateResult {
         find_state(state).expect("a state").run(
             &self.host,
@@ -91,15 +98,17 @@ impl Sandbox {
         )
     }
 
-    /// The look foretells a change and makes none, the act makes it, and then neither finds more to
-    /// do. Returns the changes.
+    /// Asserts that the state converges, and returns the changes that it reported.
+    ///
+    /// A dry run must predict a change without making it. A real run must then succeed with
+    /// changes. After that, neither a dry run nor a real run may find anything to do.
     #[track_caller]
     pub fn converges(&self, state: &str, arguments: Value) -> Value {
         let before = snapshot(self.dir.path());
-        let foretold = self.run(state, &arguments, true);
+        let predicted = self.run(state, &arguments, true);
         assert!(
-            foretold.result.is_none() && foretold.changes != json!({}) && !foretold.may_run,
-            "{foretold:?}"
+            predicted.result.is_none() && predicted.changes != json!({}) && !predicted.may_run,
+            "{predicted:?}"
         );
         assert_eq!(snapshot(self.dir.path()), before, "the look changed something");
 
@@ -109,6 +118,7 @@ impl Sandbox {
         report.changes
     }
 
+    /// Asserts that the state succeeds without changes, both in a dry run and in a real run.
     #[track_caller]
     pub fn holds(&self, state: &str, arguments: Value) {
         let before = snapshot(self.dir.path());
@@ -119,30 +129,39 @@ impl Sandbox {
         assert_eq!(snapshot(self.dir.path()), before);
     }
 
+    /// Asserts that a real run of the state fails with a comment that contains `expected_error`.
     #[track_caller]
-    pub fn fails(&self, state: &str, arguments: Value, says: &str) {
+    pub fn fails(&self, state: &str, arguments: Value, expected_error: &str) {
         let report = self.run(state, &arguments, false);
-        assert!(report.result == Some(false) && report.comment.contains(says), "{report:?}");
+        assert!(
+            report.result == Some(false) && report.comment.contains(expected_error),
+            "{report:?}"
+        );
     }
 
-    /// It fails, and has changed nothing.
+    /// Asserts that a real run of the state fails with a comment that contains `expected_error`,
+    /// and leaves all files unchanged.
     #[track_caller]
-    pub fn refuses(&self, state: &str, arguments: Value, says: &str) {
+    pub fn refuses(&self, state: &str, arguments: Value, expected_error: &str) {
         let before = snapshot(self.dir.path());
-        self.fails(state, arguments, says);
+        self.fails(state, arguments, expected_error);
         assert_eq!(snapshot(self.dir.path()), before);
     }
 
-    /// The value of a call as an operator types it. `@` stands for the sandbox's real directory.
+    /// Calls an execution function and returns its value. Panics if the call fails.
+    ///
+    /// `line` is the function and its arguments as an operator would type them. Each `@` is
+    /// replaced with the real path of the sandbox's root.
     #[track_caller]
     pub fn call(&self, line: &str) -> Value {
         self.try_call(line).expect(line).value
     }
 
+    /// Asserts that the function call `line` fails with an error that contains `expected_error`.
     #[track_caller]
-    pub fn call_fails(&self, line: &str, says: &str) {
+    pub fn call_fails(&self, line: &str, expected_error: &str) {
         let failure = self.try_call(line).expect_err(line).to_string();
-        assert!(failure.contains(says), "{line}: {failure}");
+        assert!(failure.contains(expected_error), "{line}: {failure}");
     }
 
     fn try_call(&self, line: &str) -> Outcomes {
@@ -153,13 +172,14 @@ impl Sandbox {
         )
     }
 
-    /// Serves `srv/` by HTTP. Returns the URL, and the head of each request.
+    /// Starts an HTTP server for the files in `srv/`. Returns its base URL, and a channel that
+    /// receives the request line and headers of each request.
     pub fn serve(&self) -> (String, mpsc::Receiver<String>) {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
         let url = format!("http://{}", listener.local_addr().expect("an address"));
 
         let root = self.real("/srv");
-        let (note, requests) = mpsc::channel();
+        let (request_sender, requests) = mpsc::channel();
         std::thread::spawn(move || {
             for mut stream in listener.incoming().flatten() {
                 let head: String = BufReader::new(&stream)
@@ -171,7 +191,7 @@ impl Sandbox {
                     "{root}{}",
                     head.split([' ', '?']).nth(1).unwrap_or_default()
                 ));
-                let _ = note.send(head);
+                let _ = request_sender.send(head);
                 let status = format!("HTTP/1.0 {} -\r\n\r\n", if body.is_ok() { 200 } else { 404 });
                 let _ = stream.write_all(&[status.into_bytes(), body.unwrap_or_default()].concat());
             }
@@ -181,7 +201,8 @@ impl Sandbox {
     }
 }
 
-/// Runs a script in a directory and returns what it printed, without the last line break.
+/// Runs a shell script in `dir` and returns its standard output without the final newline. Panics
+/// if the script fails.
 #[track_caller]
 pub fn sh(dir: &Path, script: &str) -> String {
     let output = Command::new("sh")
@@ -196,12 +217,13 @@ pub fn sh(dir: &Path, script: &str) -> String {
     text.strip_suffix('\n').unwrap_or(&text).to_owned()
 }
 
-/// A line for everything in a directory: name, mode, owner, and content or target.
+/// Describes everything under `dir`, with one line per entry. A line has the name, mode, owner, and
+/// content or link target. Content of more than 300 bytes is replaced by its hash.
 pub fn snapshot(dir: &Path) -> BTreeSet<String> {
     let host = HostMut::new(context(), "/", Rc::new(NoTree));
-    let line = |(path, found): (PathBuf, std::fs::Metadata)| {
+    let line = |(path, metadata): (PathBuf, std::fs::Metadata)| {
         let bytes =
-            if found.is_file() { std::fs::read(&path).expect("a file") } else { Vec::new() };
+            if metadata.is_file() { std::fs::read(&path).expect("a file") } else { Vec::new() };
         let content = if bytes.len() > 300 {
             blake3::hash(&bytes).to_string()
         } else {
@@ -212,9 +234,9 @@ pub fn snapshot(dir: &Path) -> BTreeSet<String> {
         let target = path.read_link().unwrap_or_default();
         format!(
             "{name:?} {:o} {}:{} {content}{}",
-            found.mode(),
-            found.uid(),
-            found.gid(),
+            metadata.mode(),
+            metadata.uid(),
+            metadata.gid(),
             target.display()
         )
     };
@@ -222,12 +244,16 @@ pub fn snapshot(dir: &Path) -> BTreeSet<String> {
     host.walk(dir, usize::MAX).expect("a directory").into_iter().map(line).collect()
 }
 
-/// `base` with the keys of `more`.
-pub fn with(base: &Value, more: Value) -> Value {
-    [base, &more].into_iter().flat_map(|map| map.as_object().expect("a mapping").clone()).collect()
+/// Returns a copy of the JSON object `base` in which the keys of `overrides` are added or replaced.
+pub fn with(base: &Value, overrides: Value) -> Value {
+    [base, &overrides]
+        .into_iter()
+        .flat_map(|map| map.as_object().expect("a mapping").clone())
+        .collect()
 }
 
-/// Whether this machine lets `script` run; if not, says what is left out.
+/// Returns whether the shell `script` succeeds on this machine. If it does not, prints a note that
+/// the test is skipped.
 pub fn allows(script: &str) -> bool {
     let is_allowed = Command::new("sh")
         .args(["-ec", script])
@@ -239,6 +265,7 @@ pub fn allows(script: &str) -> bool {
     is_allowed
 }
 
+/// Returns whether the tests run as root. If not, prints a note that the test is skipped.
 pub fn is_root() -> bool {
     allows("[ $(id -u) = 0 ]")
 }

@@ -1,7 +1,8 @@
-//! Plants a link at every name of every path that a function or state takes.
+//! Plants a malicious link at every component of every path that a function or state accepts, and
+//! checks that root does not follow it.
 //!
-//! `fixture` builds a host with the directory `/guarded`, which belongs to root. `paths.txt` has a
-//! row for each path parameter:
+//! The script `fixture` builds a host with the directory `/guarded`, which belongs to root. The
+//! table `paths.txt` has a row for each path parameter:
 //!
 //! ```text
 //!   call|state [entry] FUNCTION… {ARGUMENTS}
@@ -9,10 +10,11 @@
 //! ```
 //!
 //! In the arguments, `$file` stands for `/ada/a/b/file`. The test replaces `a`, `b` and `file` in
-//! turn with a link to the same name in `/guarded`. `@` stands for the directory of the sandbox,
-//! which programs need, and `http://server` serves the state tree. `entry` marks a row that works
-//! on the last name itself and so does not follow a link there. `none` lists parameters that look
-//! like paths but that no function opens.
+//! turn with a link to the same name in `/guarded`. `@` stands for the real directory of the
+//! sandbox, which external programs need. `http://server` stands for a server of the state tree.
+//!
+//! `entry` marks a row that operates on the last path component itself, and so does not follow a
+//! link there. `none` lists parameters that look like paths but that no function opens.
 
 use super::REFUSED;
 use crate::files::sandbox::{Sandbox, is_root, snapshot};
@@ -25,15 +27,17 @@ use std::fs;
 use std::os::unix::fs::{PermissionsExt, lchown, symlink};
 use std::path::Path;
 
+/// The directory that contains `fixture` and `paths.txt`.
 const HERE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/modules/links");
 
 /// The uid of the user `ada` in the fixture.
 const ADA: u32 = 1;
 
-/// Part of the content of every file in `/guarded`, and of the name of one.
+/// A word that appears in every file in `/guarded`, and in the name of one. Its presence in a
+/// result proves a leak.
 const MARKER: &str = "classified";
 
-/// A parameter counts as a path if one of the words in its name is among these.
+/// The words that mark a parameter as a path, if one of them is a part of the parameter's name.
 const PATH_WORDS: &str = "backupname bin binds build cert config cwd debconf dest device dir \
                           directory dockerfile dst editable file filename gnupghome gzipfile home \
                           identity keyring link links load log missing on path paths python repo \
@@ -47,22 +51,24 @@ const NAMED_BY_OTHER_THINGS: &str = "alias alternatives cmd cron debconf docker_
      postgres_schema postgres_tablespace postgres_user service ssh_auth ssh_known_hosts state \
      supervisord sysctl test timezone user webutil";
 
-/// One call with one path that passes through the planted link.
+/// One row of `paths.txt`, which is a call of a function or state with one path that passes through
+/// the planted link.
 struct Row {
     is_state: bool,
+    /// Whether the call operates on the last path component itself, without following a link there.
     keeps_last_name: bool,
     function: String,
-    /// As JSON, with the placeholders.
+    /// The arguments as JSON text, with the placeholders not yet replaced.
     arguments: String,
 }
 
-/// Parameters that need no row.
+/// A `none` row of `paths.txt`, which lists parameters that look like paths but need no test.
 struct Exemption {
     functions: Vec<Glob>,
     parameters: Vec<String>,
 }
 
-/// Who owns a link and the directory that contains it.
+/// The ownership of a planted link and of the directory that contains it.
 #[derive(Debug, Clone, Copy)]
 struct Planting {
     link_owner: u32,
@@ -70,24 +76,26 @@ struct Planting {
     directory_mode: u32,
 }
 
+/// The kinds of link that a user controls and that root must not follow.
 const HOSTILE: [Planting; 3] = [
     Planting { link_owner: ADA, directory_owner: ADA, directory_mode: 0o755 },
-    // A directory like /tmp.
+    // A user's link in a shared directory like `/tmp`.
     Planting { link_owner: ADA, directory_owner: 0, directory_mode: 0o1777 },
     // The owner of a directory can rename a link that root has left there.
     Planting { link_owner: 0, directory_owner: ADA, directory_mode: 0o755 },
 ];
 
+/// A link that only root controls, which must be followed.
 const TRUSTED: Planting = Planting { link_owner: 0, directory_owner: 0, directory_mode: 0o755 };
 
 impl Row {
-    /// Returns the word after `$`.
+    /// Returns the last component of the row's path, which is the word after the placeholder `$`.
     fn last_name(&self) -> &str {
         let (_, rest) = self.arguments.split_once('$').expect("a placeholder");
         rest.split(['"', ':']).next().expect("a name")
     }
 
-    /// Returns the name of the parameter that has the placeholder.
+    /// Returns the name of the parameter whose value contains the path placeholder `$`.
     fn parameter(&self) -> String {
         let arguments: Value = self.arguments.parse().expect(&self.arguments);
         let mut arguments = arguments.as_object().expect("a mapping").iter();
@@ -96,7 +104,8 @@ impl Row {
         name.trim_start_matches('*').to_owned()
     }
 
-    /// Runs the row and returns all that it returned, as text.
+    /// Runs the row's function or state, and returns the debug text of all results. A state runs
+    /// twice, first as a dry run. `server` is the URL that replaces `http://server`.
     fn run(&self, host: &Sandbox, server: &str) -> String {
         let arguments = self.arguments.replace('@', &host.real("")).replace('$', "/ada/a/b/");
         let arguments = arguments.replace("http://server", server);
@@ -106,6 +115,7 @@ impl Row {
             return format!("{dry_run:?} {:?}", host.run(&self.function, &arguments, false));
         }
 
+        // A name that starts with `*` marks a positional argument.
         let mut call = Invocation { function: self.function.clone(), ..Invocation::default() };
         for (name, value) in arguments.as_object().expect("a mapping") {
             if name.starts_with('*') {
@@ -119,6 +129,7 @@ impl Row {
     }
 }
 
+/// Parses `paths.txt` into its test rows and its exemptions.
 fn read_table() -> (Vec<Row>, Vec<Exemption>) {
     let text = fs::read_to_string(format!("{HERE}/paths.txt")).expect("the table");
     let mut rows = Vec::new();
@@ -151,8 +162,9 @@ fn read_table() -> (Vec<Row>, Vec<Exemption>) {
     (rows, exemptions)
 }
 
-/// Rebuilds `/ada` so that the last of `names` is a link to the same place in `/guarded`.
-fn plant(host: &Sandbox, names: &[&str], planting: Planting) {
+/// Recreates `/ada` with the nested path `names`, whose last component is a link to the same path
+/// in `/guarded`.
+fn plant(host: &Sandbox, names: &[&str], ownership: Planting) {
     let top = host.real("/ada");
     let link = Path::new(&top).join(names.join("/"));
     let directory = link.parent().expect("a parent");
@@ -161,25 +173,28 @@ fn plant(host: &Sandbox, names: &[&str], planting: Planting) {
 
     symlink(format!("{}guarded/{}", "../".repeat(names.len()), names.join("/")), &link)
         .expect("a link");
-    lchown(&link, Some(planting.link_owner), None).expect("an owner");
-    lchown(directory, Some(planting.directory_owner), None).expect("an owner");
-    fs::set_permissions(directory, fs::Permissions::from_mode(planting.directory_mode))
+    lchown(&link, Some(ownership.link_owner), None).expect("an owner");
+    lchown(directory, Some(ownership.directory_owner), None).expect("an owner");
+    fs::set_permissions(directory, fs::Permissions::from_mode(ownership.directory_mode))
         .expect("a mode");
 }
 
-/// Returns the first thing that goes wrong when a user plants a link in the row's path.
+/// Runs the row with each kind of hostile link at each component of its path.
+///
+/// Fails with a description of the first problem. The call must not change or leak anything in
+/// `/guarded`, must reject hostile links, and must accept root's own link.
 fn attack(host: &Sandbox, server: &str, row: &Row) -> Result<(), String> {
     let guarded = host.real("/guarded");
     let before = snapshot(guarded.as_ref());
     let names = ["a", "b", row.last_name()];
 
     for depth in 1..=names.len() {
-        for planting in HOSTILE {
-            plant(host, &names[..depth], planting);
+        for ownership in HOSTILE {
+            plant(host, &names[..depth], ownership);
             let returned = row.run(host, server);
 
             let must_refuse = depth < names.len() || !row.keeps_last_name;
-            let fault = if snapshot(guarded.as_ref()) != before {
+            let problem = if snapshot(guarded.as_ref()) != before {
                 "changed the guarded directory"
             } else if returned.contains(MARKER) {
                 "returned guarded content"
@@ -190,12 +205,13 @@ fn attack(host: &Sandbox, server: &str, row: &Row) -> Result<(), String> {
             };
 
             return Err(format!(
-                "{fault} (link at {}, {planting:?}): {returned}",
+                "{problem} (link at {}, {ownership:?}): {returned}",
                 names[depth - 1]
             ));
         }
     }
 
+    // A link that only root controls must still be followed.
     plant(host, &names[..2], TRUSTED);
     let returned = row.run(host, server);
     if returned.contains(REFUSED) {
@@ -205,6 +221,8 @@ fn attack(host: &Sandbox, server: &str, row: &Row) -> Result<(), String> {
     }
 }
 
+/// Runs [`attack`] for all state rows (if `is_state` is true) or all function rows, and panics with
+/// the problems found.
 fn attack_all(is_state: bool) {
     if !is_root() {
         return;
@@ -214,15 +232,15 @@ fn attack_all(is_state: bool) {
     let (server, _requests) = host.serve();
     let (rows, _) = read_table();
 
-    let mut complaints = Vec::new();
+    let mut problems = Vec::new();
     for row in rows.iter().filter(|row| row.is_state == is_state) {
         host.sh("rm -rf guarded own etc var; cp -a fresh/* .");
-        if let Err(fault) = attack(&host, &server, row) {
-            complaints.push(format!("{} {}: {fault}", row.function, row.parameter()));
+        if let Err(problem) = attack(&host, &server, row) {
+            problems.push(format!("{} {}: {problem}", row.function, row.parameter()));
         }
     }
 
-    assert!(complaints.is_empty(), "{}", complaints.join("\n"));
+    assert!(problems.is_empty(), "{}", problems.join("\n"));
 }
 
 #[test]
@@ -235,6 +253,7 @@ fn no_state_follows_a_users_link_into_a_guarded_directory() {
     attack_all(true);
 }
 
+/// Guesses from its name whether `parameter` of `function` is a path.
 fn is_path(function: &str, parameter: &str) -> bool {
     if parameter == "name" {
         let module = function.split('.').next().expect("a module");

@@ -1,8 +1,8 @@
-//! Links that a user plants in the paths of functions and states. These tests need root, because
-//! they give files to other users.
+//! Tests with malicious symbolic links that a user plants in the paths of functions and states.
+//! These tests need root, because they create files that belong to other users.
 
 mod every_path;
 mod rule;
 
-/// The words by which a refused symbolic link is recognised.
+/// The part of the error message that shows that an unsafe symbolic link was rejected.
 const REFUSED: &str = "is a symbolic link to";

@@ -1,4 +1,5 @@
-//! Which links are followed, what a refusal says, hard links, races, and the files that root runs.
+//! Tests of the rule that decides which symbolic links are followed. They also cover the error
+//! message, hard links, races, and the programs that root may run.
 
 use super::REFUSED;
 use crate::common::{INNER, context};
@@ -11,8 +12,10 @@ use std::process::Command;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// Returns a host with `/victim/shadow`, which is root's, and `/ada`, which belongs to uid 1 with
-/// all that `script` puts there.
+/// Creates a sandbox with root's secret file `/victim/shadow` and the home directory `/ada` of
+/// uid 1. `script` adds more files, and everything in `/ada` is then given to uid 1.
+///
+/// Returns `None` if the tests do not run as root.
 fn host_with_ada(script: &str) -> Option<Sandbox> {
     let script = format!(
         "mkdir ada victim etc; echo ada:x:1:1::/ada:/bin/sh > etc/passwd; echo classified > victim/shadow
@@ -22,7 +25,8 @@ fn host_with_ada(script: &str) -> Option<Sandbox> {
     is_root().then(|| Sandbox::new(&script))
 }
 
-/// Repeats `work` while another thread exchanges two names as fast as it can.
+/// Calls `work` `rounds` times while another thread swaps the paths `first` and `second` as fast as
+/// it can.
 fn while_exchanging(first: &str, second: &str, rounds: usize, mut work: impl FnMut()) {
     struct Stop<'a>(&'a AtomicBool);
     impl Drop for Stop<'_> {
@@ -39,7 +43,9 @@ fn while_exchanging(first: &str, second: &str, rounds: usize, mut work: impl FnM
                 renameat_with(CWD, first, CWD, second, RenameFlags::EXCHANGE).expect("exchanged");
             }
         });
-        (0..rounds).for_each(|_| work());
+        for _ in 0..rounds {
+            work();
+        }
     });
 }
 
@@ -53,7 +59,12 @@ fn a_link_in_the_path_of_a_state_gives_its_owner_nothing_of_roots() {
         ("file.managed", json!({"name": "/ada/.bashrc", "user": "ada", "replace": false})),
         (
             "file.managed",
-            json!({"name": "/ada/.ssh/shadow", "user": "ada", "contents": "x", "follow_symlinks": false}),
+            json!({
+                "name": "/ada/.ssh/shadow",
+                "user": "ada",
+                "contents": "x",
+                "follow_symlinks": false,
+            }),
         ),
         ("file.directory", json!({"name": "/ada/app", "user": "ada", "recurse": ["user"]})),
         ("file.managed", json!({"name": "/tmp/app/shadow", "user": "ada", "contents": "x"})),
@@ -110,7 +121,7 @@ fn roots_links_lead_anywhere() {
     host.converges("file.append", json!({"name": "/etc/alternative", "text": "x"}));
     assert_eq!(host.sh("cat ada/f victim/shadow"), "x\nclassified\nx");
 
-    // The link has to stay root's, or the next run would refuse it.
+    // The link must remain owned by root, or the next run would reject it.
     host.converges("file.directory", json!({"name": "/lib", "user": "ada", "recurse": ["user"]}));
 }
 
@@ -128,8 +139,8 @@ fn the_links_of_this_machine_are_followed() {
     }
 }
 
-/// Such a link could end in the user's mount namespace, where root's files can be mounted in a
-/// directory of that user.
+/// A link through `/proc` could lead into the user's own mount namespace. There the user can mount
+/// root's files in a directory that the user owns.
 #[test]
 fn a_users_link_may_not_lead_through_a_link_in_proc() {
     let links = r#"echo mine > ada/f; ln -s "$PWD/ada" ada/direct; ln -s "/proc/self/root$PWD/ada" ada/detour"#;
@@ -144,6 +155,7 @@ fn a_users_link_may_not_lead_through_a_link_in_proc() {
 
 #[test]
 fn a_minion_that_is_not_root_follows_its_own_links_and_roots() {
+    // In the child process, which runs as uid 1, only the link of uid 2 is rejected.
     if let Ok(root) = std::env::var(INNER) {
         let host = HostMut::new(context(), root, Rc::new(NoTree));
         for path in ["/ada/own/shadow", "/roots/shadow"] {
@@ -158,11 +170,12 @@ fn a_minion_that_is_not_root_follows_its_own_links_and_roots() {
         "ln -s /victim ada/own; ln -s /victim roots; ln -s /victim others; chown -h 2 others";
     let Some(host) = host_with_ada(links) else { return };
 
-    // The user may have no access to the directory of the test program.
-    let mut inner = Command::new("/proc/self/exe");
-    inner.args(["--nocapture", "--exact"]).args(std::thread::current().name());
+    // Rerun this test as uid 1. Use `/proc/self/exe`, because that user may have no access to the
+    // directory of the test binary.
+    let mut rerun = Command::new("/proc/self/exe");
+    rerun.args(["--nocapture", "--exact"]).args(std::thread::current().name());
     let output =
-        inner.env(INNER, host.real("")).current_dir("/").uid(1).gid(1).output().expect("started");
+        rerun.env(INNER, host.real("")).current_dir("/").uid(1).gid(1).output().expect("started");
     assert!(String::from_utf8_lossy(&output.stdout).contains("ok. 1 passed"), "{output:?}");
 }
 
@@ -193,6 +206,7 @@ fn a_hard_link_is_refused_where_a_user_could_have_made_it() {
     host.sh("ln victim/shadow ada/f; echo a > ada/own; ln ada/own ada/too; chown 1 ada/own");
     let recursive = json!({"name": "/ada", "user": "ada", "recurse": ["user"]});
 
+    // Without `fs.protected_hardlinks`, the user could have linked root's file into `/ada`.
     for call in ["read /ada/f", "append /ada/f x", "truncate /ada/f 0", "set_mode /ada/f 666"] {
         host.call_fails(&format!("file.{call}"), "fs.protected_hardlinks");
     }
@@ -201,6 +215,7 @@ fn a_hard_link_is_refused_where_a_user_could_have_made_it() {
     assert_eq!(host.call("file.read /ada/own"), "a\n");
     assert_eq!(host.call("file.read /victim/shadow"), "classified\n");
 
+    // With the protection, only root can have made the link, so it is accepted.
     host.sh("echo 1 > proc/sys/fs/protected_hardlinks");
     host.converges("file.directory", recursive);
 }
@@ -243,17 +258,16 @@ fn root_runs_no_script_from_a_directory_that_a_user_can_write() {
     host.sh("chown 0 ada/roots");
     let temporary = std::env::temp_dir().canonicalize().expect("a directory");
 
+    // If another user can write to `cwd`, the script is stored in the temporary directory instead.
     for cwd in ["/ada", "/ada/roots", "/open"].map(|cwd| host.real(cwd)) {
         let expected = format!("{cwd}\n{}", temporary.display());
         assert_eq!(host.call(&format!("cmd.script salt://s cwd={cwd}"))["stdout"], expected);
-        assert_eq!(
-            host.run("cmd.script", &json!({"name": "salt://s", "cwd": cwd}), false).changes["stdout"],
-            expected
-        );
+        let report = host.run("cmd.script", &json!({"name": "salt://s", "cwd": cwd}), false);
+        assert_eq!(report.changes["stdout"], expected);
     }
 
-    // Where only the user of the script can write, `cwd` still avoids a temporary directory with
-    // `noexec`.
+    // If only the script's user can write to `cwd`, the script is stored there. This avoids a
+    // temporary directory that is mounted with `noexec`.
     for (cwd, user) in [(host.real("/victim"), "root"), (host.real("/ada"), "daemon")] {
         assert_eq!(
             host.call(&format!("cmd.script salt://s cwd={cwd} runas={user}"))["stdout"],

@@ -1,4 +1,4 @@
-//! The table of [`crate::faults`] that needs no more than a root directory.
+//! Runs the [`crate::faults`] table for file states, which needs only a temporary root directory.
 
 use crate::common::may_mount;
 use crate::faults::{self, Root};

@@ -1,7 +1,7 @@
-//! Random states of `file` on random directories: stock Salt gets one copy and Saltern another, and
-//! both have to leave the same behind.
+//! Compares random `file` states with stock Salt. Salt and Saltern each run the same state on their
+//! own copy of a random directory, and must leave the same files behind.
 //!
-//! `SALTERN_FILE_CASES=5000` tries more.
+//! Set `SALTERN_FILE_CASES=5000` to run more cases.
 
 use crate::files::random::Case;
 use crate::files::sandbox::{sh, snapshot};
@@ -11,11 +11,14 @@ use std::ops::Range;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-/// Cases in one run of Salt, which lists all sources for each `file.recurse`.
+/// The number of cases per run of Salt. It is limited because Salt lists the sources of all cases
+/// for each `file.recurse`.
 const BATCH: u32 = 100;
 
-/// Salt's results by seed.
+/// Creates the cases for `seeds` under `base` and runs them with stock Salt. Returns a JSON object
+/// that maps each seed to Salt's result for that state.
 fn salt(base: &Path, seeds: Range<u32>) -> Value {
+    // Convert a case to Salt's high data, with the seed as the state ID.
     let declare = |seed: u32| {
         let case = Case::new(base, seed);
         let arguments = case
@@ -28,38 +31,51 @@ fn salt(base: &Path, seeds: Range<u32>) -> Value {
         (seed.to_string(), json!({module: Value::from_iter(arguments.chain([function.into()]))}))
     };
 
-    // `state.apply` would die of the names that are no UTF-8, when it stores its result.
+    // Use `state.high`, because `state.apply` crashes on file names that are not UTF-8 when it
+    // stores its result.
     let high = Value::from_iter(seeds.map(declare));
     let root = base.join("srv");
-    let question = json!({"do": "call", "function": "state.high", "args": [high], "roots": [root], "timeout_s": 900});
-    std::fs::write(base.join("question"), format!("{question}\n")).expect("written");
+    let request = json!({
+        "do": "call",
+        "function": "state.high",
+        "args": [high],
+        "roots": [root],
+        "timeout_s": 900,
+    });
+    std::fs::write(base.join("question"), format!("{request}\n")).expect("written");
     let tools = concat!(env!("CARGO_MANIFEST_DIR"), "/../../jepsen/salt");
 
-    // Python writes the bytes of a name that is no UTF-8 as halves of surrogate pairs.
-    let answer = sh(base, &format!("'{tools}/setup' >&2; '{tools}/salt-side' <question"))
+    // Python escapes the bytes of a non-UTF-8 name as lone surrogates, which the JSON parser
+    // rejects.
+    let response = sh(base, &format!("'{tools}/setup' >&2; '{tools}/salt-side' <question"))
         .replace(r"\udc", r"\u00");
-    let states = answer.parse::<Value>().expect("JSON")["value"].take();
+    let states = response.parse::<Value>().expect("JSON")["value"].take();
     states
         .as_object()
-        .expect(&answer)
+        .expect(&response)
         .values()
         .map(|state| (state["__id__"].as_str().expect("an id"), state.clone()))
         .collect()
 }
 
-/// Why Saltern may differ from Salt in this case, which has not run yet.
-/// `ops/docs/reference/states-files.md` lists the same.
-fn excuse(case: &Case, salts: &Value) -> Option<&'static str> {
+/// Returns the known reason why Saltern may differ from Salt in this case, or `None` if both must
+/// agree.
+///
+/// `salt_result` is Salt's result for the same case. Call this before Saltern applies the case,
+/// because it inspects the original files. `ops/docs/reference/states-files.md` lists the same
+/// differences.
+fn excuse(case: &Case, salt_result: &Value) -> Option<&'static str> {
     let arguments = &case.arguments;
-    let said = salts["comment"].as_str().unwrap_or_default();
+    let salt_comment = salt_result["comment"].as_str().unwrap_or_default();
     let path = Path::new(arguments["name"].as_str().expect("a name"));
 
     let text = std::fs::read_to_string(path).unwrap_or_default();
     let recursed = arguments["recurse"].to_string();
-    let is_passed_over =
+    let is_set_but_not_recursed =
         |(key, word)| !arguments[key].is_null() && !recursed.contains::<&str>(word);
+
     Some(match case.function {
-        _ if said.contains("An exception occurred") => "Salt crashes",
+        _ if salt_comment.contains("An exception occurred") => "Salt crashes",
         "file.directory" if path.is_symlink() && !arguments["user"].is_null() => {
             "a link to a directory keeps its owner"
         }
@@ -73,7 +89,8 @@ fn excuse(case: &Case, salts: &Value) -> Option<&'static str> {
             "a link to a directory keeps its owner"
         }
         "file.recurse"
-            if arguments["user"].is_number() && said.contains("unable to set ownership") =>
+            if arguments["user"].is_number()
+                && salt_comment.contains("unable to set ownership") =>
         {
             "the owner of a link is a number"
         }
@@ -82,20 +99,20 @@ fn excuse(case: &Case, salts: &Value) -> Option<&'static str> {
         {
             "a link that leads nowhere"
         }
-        "file.directory" if said.contains("not specified, but configured") => {
+        "file.directory" if salt_comment.contains("not specified, but configured") => {
             "recurse names an owner that is not given"
         }
         "file.directory"
             if arguments["recurse"].is_array()
-                && said.contains("in the correct state")
+                && salt_comment.contains("in the correct state")
                 && [("user", "user"), ("group", "group"), ("dir_mode", "mode")]
                     .into_iter()
-                    .any(is_passed_over) =>
+                    .any(is_set_but_not_recursed) =>
         {
             "Salt overlooks the directory itself"
         }
         "file.replace"
-            if salts["changes"] != json!({})
+            if salt_result["changes"] != json!({})
                 && (arguments["flags"] == 0 || arguments["flags"][0] == "DOTALL")
                 && (arguments["append_if_not_found"] == true
                     || arguments["prepend_if_not_found"] == true) =>
@@ -105,7 +122,7 @@ fn excuse(case: &Case, salts: &Value) -> Option<&'static str> {
         "file.keyvalue"
             if !text.is_empty()
                 && !text.ends_with('\n')
-                && salts["changes"].to_string().contains("<EOF>") =>
+                && salt_result["changes"].to_string().contains("<EOF>") =>
         {
             "Salt appends to an unfinished line"
         }
@@ -117,12 +134,10 @@ fn excuse(case: &Case, salts: &Value) -> Option<&'static str> {
             "Salt adds the line in every run"
         }
         "file.line"
-            if salts["changes"] == json!({})
-                && case
-                    .run(true)
-                    .changes
-                    .as_object()
-                    .is_some_and(|it| !it.is_empty() && !it.contains_key("diff")) =>
+            if salt_result["changes"] == json!({})
+                && case.run(true).changes.as_object().is_some_and(|changes| {
+                    !changes.is_empty() && !changes.contains_key("diff")
+                }) =>
         {
             "Salt does not report a new file or mode"
         }
@@ -138,6 +153,7 @@ fn excuse(case: &Case, salts: &Value) -> Option<&'static str> {
     })
 }
 
+/// Returns whether `path` is a symbolic link whose owner or group is not root.
 fn is_foreign_link(path: &str) -> bool {
     std::fs::symlink_metadata(path)
         .is_ok_and(|found| found.is_symlink() && (found.uid(), found.gid()) != (0, 0))
@@ -154,19 +170,21 @@ fn random_file_states_leave_what_stock_salt_leaves() {
     let mut tally = BTreeMap::<&str, u32>::new();
     let mut differences = Vec::new();
     for seeds in (0..count.div_ceil(BATCH)).map(|batch| batch * BATCH..(batch + 1) * BATCH) {
-        let [theirs, ours] = [(); 2].map(|()| tempfile::tempdir().expect("a directory"));
-        let results = salt(theirs.path(), seeds.clone());
+        // Run the whole batch with Salt, then run each case with Saltern in a separate directory.
+        let [salt_dir, saltern_dir] = [(); 2].map(|()| tempfile::tempdir().expect("a directory"));
+        let results = salt(salt_dir.path(), seeds.clone());
         for seed in seeds {
-            let case = Case::new(ours.path(), seed);
-            let salts = &results[seed.to_string()];
-            let excuse = excuse(&case, salts);
+            let case = Case::new(saltern_dir.path(), seed);
+            let salt_result = &results[seed.to_string()];
+            let excuse = excuse(&case, salt_result);
             let report = case.run(false);
 
-            let left = snapshot(&theirs.path().join(seed.to_string()));
-            let right = snapshot(&case.dir);
-            let is_equal =
-                left == right && (salts["changes"] == json!({})) == (report.changes == json!({}));
-            let verdict = match (salts["result"].as_bool(), report.result) {
+            // Classify the case. A verdict of `None` is an unexplained difference.
+            let salt_files = snapshot(&salt_dir.path().join(seed.to_string()));
+            let saltern_files = snapshot(&case.dir);
+            let is_equal = salt_files == saltern_files
+                && (salt_result["changes"] == json!({})) == (report.changes == json!({}));
+            let verdict = match (salt_result["result"].as_bool(), report.result) {
                 (Some(false), Some(false)) => Some("refused by both"),
                 (Some(true), Some(true)) if is_equal => Some("equal"),
                 _ if report.comment.contains("who does not own the target") => {
@@ -177,14 +195,15 @@ fn random_file_states_leave_what_stock_salt_leaves() {
 
             *tally.entry(verdict.unwrap_or("different")).or_default() += 1;
             if verdict.is_none() {
-                let [left, right] =
-                    [&left - &right, &right - &left].map(|lines| Vec::from_iter(lines).join(" | "));
+                let [salt_files, saltern_files] =
+                    [&salt_files - &saltern_files, &saltern_files - &salt_files]
+                        .map(|lines| Vec::from_iter(lines).join(" | "));
                 differences.push(format!(
-                    "{} {}\n  Salt: {} {} {left}\n  here: {:?} {} {right}",
+                    "{} {}\n  Salt: {} {} {salt_files}\n  here: {:?} {} {saltern_files}",
                     case.function,
                     case.arguments,
-                    salts["result"],
-                    salts["comment"],
+                    salt_result["result"],
+                    salt_result["comment"],
                     report.result,
                     report.comment
                 ));

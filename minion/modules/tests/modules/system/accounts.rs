@@ -1,10 +1,12 @@
-//! What looks find in the files of users and groups. Their acts need shadow-utils: see
-//! `long::machine`.
+//! Tests of how the user and group states check the account files. Applying changes needs
+//! shadow-utils, and is tested in `long::machine`.
 
 use super::{answers, host};
 use crate::files::sandbox::{Sandbox, with};
 use serde_json::json;
 
+/// Creates a sandbox with the user `ada` and the groups `ada`, `crew` and `band`. `ada` is a member
+/// of `crew`, and her password is locked.
 fn staffed() -> Sandbox {
     let script = r"echo 'ada:x:7001:7001:Ada,7:/srv:/bin/sh' > etc/passwd; echo 'ada:!hash:1:0:90:7:::' > etc/shadow
         printf 'ada:x:7001:\ncrew:x:7002:ada,bob\nband:x:7003:\n' > etc/group";
@@ -14,7 +16,7 @@ fn staffed() -> Sandbox {
 #[test]
 fn a_look_names_exactly_the_attributes_that_differ() {
     let host = staffed();
-    for (arguments, changes) in [
+    for (arguments, expected_changes) in [
         (
             json!({"uid": "7001", "gid": "ada", "roomnumber": 7, "maxdays": 90, "expire": -1}),
             json!({}),
@@ -34,13 +36,17 @@ fn a_look_names_exactly_the_attributes_that_differ() {
         ),
     ] {
         let report = host.run("user.present", &with(&json!({"name": "ada"}), arguments), true);
-        assert!(report.result != Some(false) && report.changes == changes, "{report:?}");
+        assert!(report.result != Some(false) && report.changes == expected_changes, "{report:?}");
     }
 
     host.holds("group.present", json!({"name": "crew", "members": ["bob", "ada"]}));
     answers(
         &host,
-        json!({"user.list_groups ada": ["ada", "crew"], "user.info bob": {}, "user.primary_group ada": "ada"}),
+        json!({
+            "user.list_groups ada": ["ada", "crew"],
+            "user.info bob": {},
+            "user.primary_group ada": "ada",
+        }),
     );
 }
 

@@ -1,4 +1,5 @@
-//! The execution functions `alternatives.*`, with Debian's own program below a root directory.
+//! Tests of the `alternatives.*` execution functions. They run the real `update-alternatives` in a
+//! temporary root directory.
 
 use super::{answers, host};
 use crate::files::sandbox::allows;
@@ -16,6 +17,7 @@ fn alternatives_are_added_chosen_and_removed_by_hand() {
         echo "exec update-alternatives --root $PWD \"\$@\"" > usr/bin/update-alternatives; chmod +x usr/bin/*"#,
     );
 
+    // Each call is paired with the alternative that must be selected afterwards.
     for (line, current) in [
         ("install letter /letter /low 1", "/low"),
         ("install letter /letter /high 2", "/high"),
@@ -31,20 +33,24 @@ fn alternatives_are_added_chosen_and_removed_by_hand() {
     answers(
         &host,
         json!({
-            "alternatives.check_exists letter /low": true, "alternatives.check_exists letter /lo": false,
-            "alternatives.check_installed letter /low": true, "alternatives.check_installed letter /high": false,
-            "alternatives.show_link letter": "/letter", "alternatives.show_link other": false,
-            "alternatives.show_current other": false, "alternatives.check_exists other /low": false,
+            "alternatives.check_exists letter /low": true,
+            "alternatives.check_exists letter /lo": false,
+            "alternatives.check_installed letter /low": true,
+            "alternatives.check_installed letter /high": false,
+            "alternatives.show_link letter": "/letter",
+            "alternatives.show_link other": false,
+            "alternatives.show_current other": false,
+            "alternatives.check_exists other /low": false,
         }),
     );
 
-    for (line, says) in [
+    for (line, expected_error) in [
         ("set letter /high", "not registered"),
         ("display other", "no alternatives for other"),
         ("install letter /letter /low first", "priority has to be a whole number"),
         ("show_link ../status", "is not valid as name"),
         ("remove letter --all", "is not an absolute path"),
     ] {
-        host.call_fails(&format!("alternatives.{line}"), says);
+        host.call_fails(&format!("alternatives.{line}"), expected_error);
     }
 }

@@ -1,4 +1,4 @@
-//! `ps.*` and `disk.*`, on the machine that runs the test.
+//! Tests of `ps.*` and `disk.*` against the machine that runs the tests.
 
 use super::{answers, host};
 use serde_json::json;
@@ -9,6 +9,8 @@ use std::process::{Command, Stdio};
 #[test]
 fn a_process_is_found_and_signalled() {
     let host = host("Debian", "");
+
+    // Start a shell with a unique path in its command line, and wait until it runs.
     let mut shell = Command::new("sh");
     shell
         .args(["-c", "echo; read line", &host.real("/mark")])
@@ -28,7 +30,9 @@ fn a_process_is_found_and_signalled() {
     answers(
         &host,
         json!({
-            "ps.pgrep @/mark full=True": [pid], "ps.pgrep @/mar. full=True": null, "ps.pgrep @/mark nonesuch True": null,
+            "ps.pgrep @/mark full=True": [pid],
+            "ps.pgrep @/mar. full=True": null,
+            "ps.pgrep @/mark nonesuch True": null,
             "ps.pgrep @/mar. full=True pattern_is_regex=True": [pid],
             format!("ps.proc_info {pid} attrs=name,ppid"): {"name": "sh", "ppid": std::process::id()},
             format!("ps.kill_pid {pid} signal=9"): true,
@@ -47,9 +51,14 @@ fn figures_agree_with_the_kernel() {
     let number = |script: &str| host.sh(script).trim().parse::<u64>().expect("a number");
     let memory = number("awk '/MemTotal/ {print $2}' /proc/meminfo") * 1024;
     let cpus = number("grep -c '^cpu[0-9]' /proc/stat");
+
     answers(
         &host,
-        json!({"ps.total_physical_memory": memory, "ps.num_cpus": cpus, "ps.network_io_counters nonesuch": false}),
+        json!({
+            "ps.total_physical_memory": memory,
+            "ps.num_cpus": cpus,
+            "ps.network_io_counters nonesuch": false,
+        }),
     );
     assert_eq!(host.call("ps.virtual_memory")["total"], memory);
     assert_eq!(
@@ -62,6 +71,7 @@ fn figures_agree_with_the_kernel() {
         cpus
     );
     assert_eq!(host.call("ps.top 1 0.01").as_array().expect("a list").len(), 1);
+
     assert_eq!(host.call("ps.disk_usage /")["total"], number("echo $(($(stat -fc '%b * %S' .)))"));
     assert_eq!(
         host.call("disk.usage")["/"]["1K-blocks"],

@@ -1,5 +1,5 @@
-//! Packages, services, accounts and settings, below a root directory. What needs a whole machine is
-//! in `long::machine`.
+//! Tests of packages, services, accounts and settings that run in a temporary root directory. Tests
+//! that need a whole machine are in `long::machine`.
 
 mod accounts;
 mod alternatives;
@@ -17,13 +17,14 @@ use serde_json::json;
 use std::rc::Rc;
 use std::sync::Arc;
 
-/// The top of the repository.
+/// The root directory of this repository.
 pub const REPOSITORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 
-/// The directory of this file.
+/// The directory that contains the scripts and recordings of these tests.
 pub const HERE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/modules/system");
 
-/// A host of this `os_family`, whose root directory `script` has filled.
+/// Creates a sandbox whose grains report `os_family`, and runs the shell `script` in its root to
+/// set up files.
 pub fn host(os_family: &str, script: &str) -> Sandbox {
     let mut sandbox = Sandbox::new(&format!("mkdir -p etc usr/bin; {script}"));
     let root = sandbox.real("");
@@ -31,12 +32,14 @@ pub fn host(os_family: &str, script: &str) -> Sandbox {
     sandbox
 }
 
-/// A handle for `root`, with the sandbox's `srv` as its file root.
+/// Creates a host handle that treats the directory `root` as `/` and reports `os_family` in its
+/// grains. Its state tree is the sandbox's `srv` directory.
 pub fn handle(sandbox: &Sandbox, os_family: &str, root: &str) -> HostMut {
     HostMut::new(context_of(os_family), root, Rc::new(Directory(sandbox.real("/srv").into())))
 }
 
-/// A minion with the grains of this `os_family`.
+/// Returns the context of a test minion with the given `os_family` grain and this machine's
+/// architecture grains.
 pub fn context_of(os_family: &str) -> Context {
     let cpuarch = std::env::consts::ARCH;
     let osarch = cpuarch.replace("x86_64", "amd64").replace("aarch64", "arm64");
@@ -46,7 +49,8 @@ pub fn context_of(os_family: &str) -> Context {
     Context { grains, ..context() }
 }
 
-/// Each call, as an operator types it, returns its value.
+/// Asserts the results of execution functions. `calls` maps each command line, as an operator would
+/// type it, to its expected return value.
 #[track_caller]
 pub fn answers(host: &Sandbox, calls: serde_json::Value) {
     for (line, expected) in calls.as_object().expect("a mapping") {

@@ -1,4 +1,5 @@
-//! What states for servers, mounts and the firewall refuse before they change anything.
+//! Tests that the states for servers, mounts and the firewall reject invalid input before they
+//! change anything.
 
 use super::host;
 use crate::files::sandbox::with;
@@ -25,7 +26,7 @@ fn wrong_arguments_are_refused_with_the_usage() {
 
     let grant = json!({"user": "a", "grant": "all", "database": "a.*"});
     let tmpfs = json!({"name": "/a", "device": "a", "fstype": "tmpfs"});
-    for (state, arguments, says) in [
+    for (state, arguments, expected_error) in [
         ("alternatives.set", json!({"name": "--all", "path": "/a"}), "is not valid as name"),
         (
             "alternatives.install",
@@ -116,7 +117,7 @@ fn wrong_arguments_are_refused_with_the_usage() {
         ),
     ] {
         let arguments = with(&json!({"name": "a"}), arguments);
-        host.refuses(state, arguments.clone(), says);
+        host.refuses(state, arguments.clone(), expected_error);
         host.fails(state, arguments, &format!("Usage: {state}(name"));
     }
 }

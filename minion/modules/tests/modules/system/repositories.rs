@@ -1,9 +1,11 @@
-//! `pkgrepo.*` on the files of apt and dnf.
+//! Tests of how `pkgrepo.*` edits the repository files of apt and dnf.
 
 use super::{REPOSITORY, host};
 use crate::files::sandbox::{Sandbox, with};
 use serde_json::{Value, json};
 
+/// Creates a Debian sandbox with a signing key at `salt://key.asc`, and runs `script` in its
+/// `/etc/apt`.
 fn debian(script: &str) -> Sandbox {
     let key = format!("{REPOSITORY}/jepsen/salt/trees/host/files/key.asc");
     host(
@@ -12,8 +14,10 @@ fn debian(script: &str) -> Sandbox {
     )
 }
 
-fn repo(line: &str, more: Value) -> Value {
-    with(&json!({"name": line, "refresh": false}), more)
+/// Returns `pkgrepo.managed` arguments for the `sources.list` entry `line`, with `refresh` off and
+/// `overrides` added.
+fn repo(line: &str, overrides: Value) -> Value {
+    with(&json!({"name": line, "refresh": false}), overrides)
 }
 
 #[test]
@@ -22,6 +26,8 @@ fn a_line_is_changed_where_it_stands() {
         r"printf '# ours\ndeb  http://a/  s main\ndeb   http://u:secret@b s main' > sources.list",
     );
     let text = || host.sh("cat etc/apt/sources.list");
+
+    // An entry is recognised despite other spacing, and even if the state names another file.
     host.holds(
         "pkgrepo.managed",
         repo("deb http://a s main", json!({"file": "/etc/apt/sources.list.d/a.list"})),
@@ -41,12 +47,14 @@ fn a_line_is_changed_where_it_stands() {
         "deb http://<redacted>@b s main"
     );
 
+    // Removing an entry needs a matching architecture, and works one component at a time.
     host.holds("pkgrepo.absent", json!({"name": "deb http://a s x"}));
     host.converges("pkgrepo.absent", json!({"name": "deb [arch=i386] http://a s x"}));
     host.converges("pkgrepo.absent", json!({"name": "deb [arch=i386] http://a s main"}));
     assert_eq!(text().trim(), format!("# ours\n{rest}"));
     host.converges("pkgrepo.managed", repo("deb-src http://a s main", json!({})));
 
+    // `clean_file` removes all other lines.
     host.converges(
         "pkgrepo.managed",
         repo(
@@ -92,7 +100,7 @@ fn a_stanza_keeps_its_other_suites() {
 fn a_repository_is_written_only_with_its_key() {
     let host = debian("");
     let line = "deb [signed-by=/etc/apt/keyrings/a.gpg] http://a s main";
-    for (line, more, says) in [
+    for (line, overrides, expected_error) in [
         (line, json!({"key_text": "<html>"}), "is no OpenPGP key"),
         (
             line,
@@ -109,7 +117,7 @@ fn a_repository_is_written_only_with_its_key() {
         ("ppa:a/b", json!({"ppa_auth": "a:b"}), "a private PPA is named by its deb line"),
         ("example", json!({}), "is no line of sources.list"),
     ] {
-        host.refuses("pkgrepo.managed", repo(line, more), says);
+        host.refuses("pkgrepo.managed", repo(line, overrides), expected_error);
     }
 
     host.refuses(
@@ -117,7 +125,9 @@ fn a_repository_is_written_only_with_its_key() {
         json!({"name": "ppa:a/b", "keyid_ppa": true}),
         "the key is named by keyid",
     );
-    for _lost_and_restored in 0..2 {
+
+    // The second round checks that a deleted key file is restored.
+    for _ in 0..2 {
         host.converges("pkgrepo.managed", repo(line, json!({"key_url": "salt://key.asc"})));
         host.sh("grep -v '^[-=]' srv/key.asc | base64 -d | cmp - etc/apt/keyrings/a.gpg; \
                  rm etc/apt/keyrings/a.gpg");
@@ -156,7 +166,9 @@ fn a_section_of_dnf_keeps_what_the_state_does_not_name() {
 
     host.converges("pkgrepo.absent", json!({"name": "b"}));
     host.converges("pkgrepo.absent", json!({"name": "c"}));
-    let listed = json!({"a": {"baseurl": "u", "gpgcheck": "1", "enabled": "0", "file": "/etc/yum.repos.d/all.repo"}});
+    let listed = json!({
+        "a": {"baseurl": "u", "gpgcheck": "1", "enabled": "0", "file": "/etc/yum.repos.d/all.repo"},
+    });
     assert_eq!(host.call("pkg.list_repos"), listed);
     host.refuses("pkgrepo.managed", json!({"name": "d"}), "a new repository needs baseurl");
 }

@@ -1,17 +1,23 @@
-//! One test for all package managers, one for all init systems, one of cron and one of Docker.
+//! Test scenarios that can be recorded and replayed. There is one for all package managers, one for
+//! all init systems, one for cron and one for Docker.
 //!
-//! `long::machine` tells them to the real programs, and with `SALTERN_RECORD=1` keeps their answers
-//! in `recorded/`. Here they are told to those recordings, and have to run exactly the same
-//! commands.
+//! `long::machine` runs the scenarios against the real programs. With `SALTERN_RECORD=1`, it saves
+//! each command and its output in `recorded/`. The tests here replay those recordings, and check
+//! that the modules run exactly the same commands.
 
 use super::{HERE, answers, host};
 use crate::files::sandbox::Sandbox;
 use serde_json::json;
 
+/// The programs that are replaced by the script `tool`, which records or replays their calls.
 const TOOLS: &str =
     "apt-cache apt-get dpkg-query dnf rpm pacman systemctl rc-service rc-update crontab curl";
 
-/// Runs the test of `provider`, to a recording or to the real programs, and returns the transcript.
+/// Runs the scenario for `provider` (such as "apt" or "systemd"), and returns the transcript of the
+/// commands that it ran.
+///
+/// With a `recording`, the commands' output is replayed from it. With `None`, the real programs
+/// run.
 pub fn tell(provider: &str, recording: Option<&str>) -> String {
     let (os_family, script, scenario): (_, _, fn(&Sandbox)) = match provider {
         "apt" => ("Debian", "", packages),
@@ -36,14 +42,17 @@ pub fn tell(provider: &str, recording: Option<&str>) -> String {
     std::fs::read_to_string(dir.path().join("actual")).expect("a transcript")
 }
 
+/// Installs, queries, upgrades and removes test packages. The package `alpha` has the versions 1.0
+/// and 2.0, and `beta` depends on `alpha`.
 fn packages(host: &Sandbox) {
-    let came = |new| json!({"old": "", "new": new});
-    let went = |old| json!({"old": old, "new": ""});
+    let installed = |new| json!({"old": "", "new": new});
+    let removed = |old| json!({"old": old, "new": ""});
     assert_eq!(
         host.converges("pkg.installed", json!({"name": "alpha", "version": "<2"})),
-        json!({"alpha": came("1.0-1")})
+        json!({"alpha": installed("1.0-1")})
     );
 
+    // Version constraints that are already met need no change, and unknown packages fail.
     host.holds(
         "pkg.installed",
         json!({"name": "all", "pkgs": ["letter", {"alpha": "1.*"}], "resolve_capabilities": true}),
@@ -76,6 +85,7 @@ fn packages(host: &Sandbox) {
             .contains(&json!("/opt/alpha"))
     );
 
+    // Upgrade, downgrade, upgrade again and remove.
     let upgraded = json!({"alpha": {"old": "1.0-1", "new": "2.0-1"}});
     assert_eq!(host.converges("pkg.latest", json!({"name": "alpha"})), upgraded);
     assert_eq!(host.call("pkg.upgrade_available alpha"), false);
@@ -83,20 +93,23 @@ fn packages(host: &Sandbox) {
     assert_eq!(host.converges("pkg.uptodate", json!({"name": "all"})), upgraded);
     assert_eq!(
         host.converges("pkg.removed", json!({"name": "alpha"})),
-        json!({"alpha": went("2.0-1")})
+        json!({"alpha": removed("2.0-1")})
     );
 
+    // A dependency is installed automatically, and `autoremove` removes it later.
     assert_eq!(
         host.call("pkg.install beta"),
-        json!({"alpha": came("2.0-1"), "beta": came("1.0-1")})
+        json!({"alpha": installed("2.0-1"), "beta": installed("1.0-1")})
     );
     assert_eq!(host.call("pkg.list_pkgs versions_as_list=True")["beta"], json!(["1.0-1"]));
-    assert_eq!(host.call("pkg.remove beta")["beta"], went("1.0-1"));
+    assert_eq!(host.call("pkg.remove beta")["beta"], removed("1.0-1"));
 
     host.call("pkg.autoremove");
     assert_eq!(host.call("pkg.version alpha"), "");
 }
 
+/// Starts, enables, queries and stops the test service `demo`, and checks a broken and a missing
+/// service.
 fn services(host: &Sandbox) {
     let demo = json!({"name": "demo"});
     let is_in = |list: &str| host.call(list).as_array().expect("a list").contains(&json!("demo"));
@@ -124,6 +137,7 @@ fn services(host: &Sandbox) {
     host.fails("service.running", unknown, "The named service nonesuch is not available");
 }
 
+/// Adds, changes and removes a cron job and a crontab variable.
 fn cron(host: &Sandbox) {
     let jobs = || host.call("cron.list_tab root")["crons"].take();
     host.converges(
@@ -133,13 +147,21 @@ fn cron(host: &Sandbox) {
     let minute = jobs()[0]["minute"].take();
     assert!(["10", "11", "12"].map(|minute| json!(minute)).contains(&minute), "{minute}");
 
+    // The identifier finds the job under a new command. `random` keeps the chosen minute.
     host.converges(
         "cron.present",
         json!({"name": "c", "minute": "random", "identifier": 1, "commented": true}),
     );
     let job = json!({
-        "minute": minute, "hour": "*", "daymonth": "*", "month": "*", "dayweek": "*", "cmd": "c", "identifier": "1",
-        "comment": "why", "commented": true,
+        "minute": minute,
+        "hour": "*",
+        "daymonth": "*",
+        "month": "*",
+        "dayweek": "*",
+        "cmd": "c",
+        "identifier": "1",
+        "comment": "why",
+        "commented": true,
     });
     assert_eq!(jobs(), json!([job]));
 
@@ -150,7 +172,9 @@ fn cron(host: &Sandbox) {
     answers(
         host,
         json!({
-            "cron.set_job root 1 2 3 4 5 e": "new", "cron.rm_job root e hour=3": "absent", "cron.rm_job root e": "removed",
+            "cron.set_job root 1 2 3 4 5 e": "new",
+            "cron.rm_job root e hour=3": "absent",
+            "cron.rm_job root e": "removed",
             "cron.set_env root MAILTO a": "updated",
         }),
     );
@@ -163,8 +187,15 @@ fn cron(host: &Sandbox) {
     );
 }
 
+/// Starts a container, checks that a changed environment is detected, and stops and removes the
+/// container.
 fn docker(host: &Sandbox) {
-    let web = json!({"name": "web", "image": "base", "environment": ["FROM=state"], "port_bindings": ["8080:80"]});
+    let web = json!({
+        "name": "web",
+        "image": "base",
+        "environment": ["FROM=state"],
+        "port_bindings": ["8080:80"],
+    });
     host.converges("docker_container.running", web);
     let changes = host
         .run("docker_container.running", &json!({"name": "web", "image": "base"}), true)
@@ -179,11 +210,14 @@ fn docker(host: &Sandbox) {
     host.converges("docker_container.absent", json!({"name": "web"}));
 }
 
+/// Runs the scenario for `provider` against its recording, and asserts that it runs exactly the
+/// recorded commands.
 fn replay(provider: &str) {
     let recording =
         std::fs::read_to_string(format!("{HERE}/recorded/{provider}.txt")).expect("a recording");
     let transcript = tell(provider, Some(&recording));
-    let difference = transcript.lines().zip(recording.lines()).find(|(now, then)| now != then);
+    let difference =
+        transcript.lines().zip(recording.lines()).find(|(actual, recorded)| actual != recorded);
     assert!(
         transcript == recording,
         "{provider} is asked otherwise than it was recorded: {difference:?}"
@@ -213,7 +247,7 @@ fn a_cron_job_is_found_again_by_its_identifier() {
 #[test]
 fn what_a_program_would_take_for_more_than_a_name_is_refused_with_the_usage() {
     let host = host("Debian", "mkdir -p run/systemd/system");
-    for (state, arguments, says) in [
+    for (state, arguments, expected_error) in [
         ("pkg.installed", json!({"name": "-oDPkg::Pre-Invoke::=id"}), "and no hyphen in front"),
         ("pkg.installed", json!({"name": "openssh-server-"}), "is no name of a package"),
         ("pkg.installed", json!({"name": "a", "version": "1 b"}), "is not valid as a version"),
@@ -248,7 +282,7 @@ fn what_a_program_would_take_for_more_than_a_name_is_refused_with_the_usage() {
         ("virtualenv.managed", json!({"name": "--help"}), "needs an absolute path"),
         ("timezone.system", json!({"name": "../../../etc/shadow"}), "is not valid as name"),
     ] {
-        host.refuses(state, arguments.clone(), says);
+        host.refuses(state, arguments.clone(), expected_error);
         host.fails(state, arguments, &format!("Usage: {state}(name"));
     }
 }
@@ -272,7 +306,7 @@ fn a_host_without_a_provider_says_so() {
         "Neither systemd nor OpenRC runs this host",
     );
 
-    // Not even the real one of the machine that runs this test.
+    // A sandbox must not fall back to the package manager of the machine that runs this test.
     host("Debian", "").refuses("pkg.installed", json!({"name": "dpkg"}), "exit code 127");
 }
 
@@ -285,12 +319,12 @@ fn versions_are_ordered_as_each_package_manager_documents_it() {
     ] {
         let host = host(os_family, "");
         let versions = Vec::from_iter(ascending.split(' ').enumerate());
-        for ((at, left), (other, right)) in
+        for ((left_index, left), (right_index, right)) in
             versions.iter().flat_map(|one| versions.iter().map(move |two| (one, two)))
         {
             assert_eq!(
                 host.call(&format!("pkg.version_cmp {left} {right}")),
-                at.cmp(other) as i8,
+                left_index.cmp(right_index) as i8,
                 "{left} {right}"
             );
         }

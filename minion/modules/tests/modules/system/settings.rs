@@ -1,11 +1,13 @@
-//! Settings that are files: time zone, locale, kernel, names of hosts, their keys, mail aliases.
+//! Tests of the system settings that are stored in files: time zone, locale, kernel settings and
+//! modules, host names, SSH host keys and mail aliases.
 
 use super::{answers, host};
 use serde_json::json;
 
+/// An Ed25519 public host key in Base64.
 const KEY: &str = "AAAAC3NzaC1lZDI1NTE5AAAAIB+vR3Gngxz8e4uewoK/YDBO3UzAz7QT7TJnu3HD+mxq";
 
-/// As `ssh-keygen -l` prints it.
+/// The fingerprint of [`KEY`], as `ssh-keygen -l` prints it.
 const FINGERPRINT: &str = "SHA256:hoPubdu0lXPPRUuOCZ513ChgFyAbZ6f1aglRt4Nygoo";
 
 #[test]
@@ -24,10 +26,16 @@ fn the_time_zone_moves_the_local_time() {
     answers(
         &host,
         json!({
-            "timezone.get_zone": "Europe/Berlin", "timezone.get_zonecode": "CEST", "timezone.get_offset": "+0200",
-            "timezone.zone_compare UTC": false, "timezone.set_hwclock localtime": true, "timezone.get_hwclock": "localtime",
-            "system.get_system_date_time": "2026-06-01 14:00:00", "system.get_system_time -0130": "10:30:00 AM",
-            "system.get_system_date": "Mon 06/01/2026", "status.time": "Monday, 01. June 2026 02:00PM",
+            "timezone.get_zone": "Europe/Berlin",
+            "timezone.get_zonecode": "CEST",
+            "timezone.get_offset": "+0200",
+            "timezone.zone_compare UTC": false,
+            "timezone.set_hwclock localtime": true,
+            "timezone.get_hwclock": "localtime",
+            "system.get_system_date_time": "2026-06-01 14:00:00",
+            "system.get_system_time -0130": "10:30:00 AM",
+            "system.get_system_date": "Mon 06/01/2026",
+            "status.time": "Monday, 01. June 2026 02:00PM",
         }),
     );
 
@@ -46,18 +54,24 @@ fn a_kernel_setting_is_made_now_and_kept() {
     answers(
         &host,
         json!({
-            "sysctl.persist net.eth0/1.range 3": "Updated", "sysctl.get net/eth0.1/range": "3",
-            "sysctl.assign net.eth0/1.range 4": {"net.eth0/1.range": "4"}, "sysctl.show": {"net.eth0/1.range": "4"},
+            "sysctl.persist net.eth0/1.range 3": "Updated",
+            "sysctl.get net/eth0.1/range": "3",
+            "sysctl.assign net.eth0/1.range 4": {"net.eth0/1.range": "4"},
+            "sysctl.show": {"net.eth0/1.range": "4"},
         }),
     );
 
     assert_eq!(host.sh("grep -v '#' etc/sysctl.conf").trim(), "net.eth0/1.range = 3");
+
+    // An unknown setting fails the state, but is still written to the configuration file.
     host.fails(
         "sysctl.present",
         json!({"name": "net.other", "value": 1}),
         "The kernel has no setting",
     );
     host.sh("grep -x 'net.other = 1' etc/sysctl.conf");
+
+    // A name must not lead out of `/proc/sys`.
     for name in ["/etc/shadow", ".etc.shadow", "net/../../../etc/shadow", "net.//.//.//.etc.shadow"]
     {
         host.call_fails(&format!("sysctl.get {name}"), "is no name of a kernel setting");
@@ -73,7 +87,10 @@ fn locale_and_description_leave_other_variables_alone() {
     host.converges("locale.system", json!({"name": "de_DE.UTF-8"}));
     answers(
         &host,
-        json!({"system.set_computer_desc 'a \"$b\"'": true, "system.get_computer_desc": "a \"$b\""}),
+        json!({
+            "system.set_computer_desc 'a \"$b\"'": true,
+            "system.get_computer_desc": "a \"$b\"",
+        }),
     );
     let read = host
         .sh(". etc/locale.conf; . etc/machine-info; echo $LANG $LC_TIME $CHASSIS $PRETTY_HOSTNAME");
@@ -126,7 +143,8 @@ fn a_hashed_host_is_found_again() {
     );
 }
 
-/// No test may load a module into the kernel that runs it, so two scripts keep the list.
+/// `modprobe` and `rmmod` are stub scripts that edit a fake `/proc/modules`, because a test must
+/// not load modules into the real kernel.
 #[test]
 fn a_kernel_module_is_listed_for_the_boot_once_it_is_loaded() {
     let host = host(

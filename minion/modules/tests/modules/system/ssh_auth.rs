@@ -1,9 +1,11 @@
-//! The keys in a user's `authorized_keys`.
+//! Tests of the `ssh_auth.*` states, which manage a user's `authorized_keys`.
 
 use super::host;
 use crate::files::sandbox::{Sandbox, is_root, with};
 use serde_json::json;
 
+/// Creates a sandbox in which the current user is named `ada` and has the home directory `/ada`.
+/// Then runs `script` in it.
 fn host_with_ada(script: &str) -> Sandbox {
     host(
         "Debian",
@@ -14,13 +16,19 @@ fn host_with_ada(script: &str) -> Sandbox {
 #[test]
 fn authorized_keys_come_change_and_go_and_other_lines_stay() {
     let host = host_with_ada(r"printf '# two\nssh-rsa BBBB b\nCCCC\n' > srv/keys; touch srv/none");
-    let key = json!({"name": "AAAA", "user": "ada", "enc": "ed25519", "options": [r#"command="ssh-add \"a b\"""#]});
+    let key = json!({
+        "name": "AAAA",
+        "user": "ada",
+        "enc": "ed25519",
+        "options": [r#"command="ssh-add \"a b\"""#],
+    });
     assert_eq!(host.converges("ssh_auth.present", key.clone()), json!({"AAAA": "New"}));
     assert_eq!(
         host.sh(r"stat -c %a ada/.ssh ada/.ssh/*; printf '# \377' >> ada/.ssh/authorized_keys"),
         "700\n600"
     );
 
+    // Keys can come from a file, and `name` can be a whole line that updates a key.
     host.converges(
         "ssh_auth.present",
         json!({"name": "any", "user": "ada", "source": "salt://keys"}),
@@ -34,6 +42,7 @@ fn authorized_keys_come_change_and_go_and_other_lines_stay() {
         "no-pty ssh-ed25519 AAAA at work\n# M-^?\nssh-rsa BBBB b"
     );
 
+    // `ssh_auth.manage` removes every key that the state does not list.
     let only = json!({"name": "only", "user": "ada", "ssh_keys": ["ssh-rsa BBBB b", "DDDD"]});
     host.refuses(
         "ssh_auth.manage",
@@ -52,8 +61,9 @@ fn authorized_keys_come_change_and_go_and_other_lines_stay() {
         "listed keys stay"
     );
 
+    // A missing user has no keys to remove, but invalid input cannot add any.
     host.holds("ssh_auth.absent", json!({"name": "AAAA", "user": "nonesuch"}));
-    for (more, says) in [
+    for (overrides, expected_error) in [
         (json!({"user": "nonesuch"}), "User nonesuch does not exist"),
         (json!({"comment": "a\nssh-rsa EEEE"}), "has to be a single line"),
         (json!({"options": ["ssh-rsa EEEE"]}), "or its options lack quotes"),
@@ -61,7 +71,7 @@ fn authorized_keys_come_change_and_go_and_other_lines_stay() {
         (json!({"enc": "rot13"}), "is no type of key"),
         (json!({"source": "salt://none"}), "No keys detected in"),
     ] {
-        host.refuses("ssh_auth.present", with(&key, more), says);
+        host.refuses("ssh_auth.present", with(&key, overrides), expected_error);
     }
 
     host.sh("rm -r ada");

@@ -1,10 +1,11 @@
-//! Debian's PostgreSQL and MariaDB, on the throwaway machine.
+//! Tests of the database states against Debian's PostgreSQL and MariaDB, on the throwaway machine.
 
 use super::on_machine;
 use crate::files::sandbox::{Sandbox, with};
 use serde_json::json;
 
-/// A name or password with all that could end a quotation, or begin a command of a client.
+/// A name or password that contains every character that could end a quoted string or start a
+/// command of the database client.
 const HOSTILE: &str = r#"é'"`;\! id #:a\"#;
 
 #[test]
@@ -16,8 +17,14 @@ fn postgres_gets_roles_databases_and_privileges() {
     });
 }
 
+/// Checks that roles are created and updated, and that a new role can log in with its password.
 fn postgres_roles(machine: &Sandbox) {
-    let ada = json!({"name": "ada", "password": HOSTILE, "groups": [HOSTILE], "valid_until": "2099-01-01"});
+    let ada = json!({
+        "name": "ada",
+        "password": HOSTILE,
+        "groups": [HOSTILE],
+        "valid_until": "2099-01-01",
+    });
     machine.fails("postgres_user.present", ada.clone(), "does not exist");
     machine.holds("postgres_user.absent", json!({"name": "ada"}));
     machine.converges("postgres_user.present", json!({"name": HOSTILE, "login": false}));
@@ -29,6 +36,7 @@ fn postgres_roles(machine: &Sandbox) {
     assert_eq!(changes, json!({"ada": {"createdb": true, "password": true}}));
     machine.holds("postgres_user.present", ada);
 
+    // Connect as the new role, which may create databases but not grant privileges on others.
     let as_ada =
         json!({"name": HOSTILE, "db_host": "127.0.0.1", "db_user": "ada", "db_password": HOSTILE});
     machine.fails(
@@ -52,13 +60,23 @@ fn postgres_roles(machine: &Sandbox) {
     machine.converges("postgres_database.absent", as_ada);
 }
 
+/// Runs `sql` as the superuser in the database `shop`, and returns the output.
 fn psql(machine: &Sandbox, sql: &str) -> String {
     machine.sh(&format!("runuser -u postgres -- psql -Atqc \"{sql}\" shop"))
 }
 
+/// Checks that privileges can be granted and revoked on several types of object.
 fn postgres_privileges(machine: &Sandbox) {
     psql(machine, "CREATE FUNCTION total(int) RETURNS int RETURN 1");
-    let on = |kind, object, privileges: &str| json!({"name": HOSTILE, "maintenance_db": "shop", "object_type": kind, "object_name": object, "privileges": privileges});
+    let on = |kind, object, privileges: &str| {
+        json!({
+            "name": HOSTILE,
+            "maintenance_db": "shop",
+            "object_type": kind,
+            "object_name": object,
+            "privileges": privileges,
+        })
+    };
     for grant in [
         on("table", "ALL", "select,insert"),
         on("sequence", "orders_id_seq", "all"),
@@ -87,6 +105,8 @@ fn postgres_privileges(machine: &Sandbox) {
     machine.converges("postgres_user.absent", json!({"name": HOSTILE}));
 }
 
+/// Checks the states for schemas, extensions and tablespaces, and a recursive change of a
+/// database's owner.
 fn postgres_objects(machine: &Sandbox) {
     let schema = json!({"name": "tools", "dbname": "shop"});
     let hstore = json!({"name": "hstore", "maintenance_db": "shop"});
@@ -111,7 +131,12 @@ fn postgres_objects(machine: &Sandbox) {
     machine.converges("postgres_extension.absent", hstore);
     machine.converges("postgres_schema.absent", schema);
     for (owner, cost) in [("postgres", 1.5), ("ada", 2.5)] {
-        let space = json!({"name": "space", "directory": "/srv/space", "owner": owner, "options": {"seq_page_cost": cost}});
+        let space = json!({
+            "name": "space",
+            "directory": "/srv/space",
+            "owner": owner,
+            "options": {"seq_page_cost": cost},
+        });
         machine.converges("postgres_tablespace.present", space);
     }
 
@@ -121,9 +146,17 @@ fn postgres_objects(machine: &Sandbox) {
 #[test]
 fn mariadb_gets_users_databases_and_grants() {
     on_machine("mariadb-server", "Debian", |machine| {
-        let grant = |grant: &str, database: &str| json!({"name": "a", "user": HOSTILE, "grant": grant, "database": database});
+        let grant = |grant: &str, database: &str| {
+            json!({
+                "name": "a",
+                "user": HOSTILE,
+                "grant": grant,
+                "database": database,
+            })
+        };
         machine.fails("mysql_grants.present", grant("all", "*.*"), "does not exist");
 
+        // Create the user, and switch between the ways to log in.
         for login in [
             json!({"allow_passwordless": true}),
             json!({"unix_socket": true}),
@@ -132,6 +165,7 @@ fn mariadb_gets_users_databases_and_grants() {
             machine.converges("mysql_user.present", with(&login, json!({"name": HOSTILE})));
         }
 
+        // Each form of grant can be given and revoked.
         for grant in [
             with(&grant("all", "*.*"), json!({"grant_option": true})),
             with(&grant("select", "`shop%`.*"), json!({"escape": false})),
@@ -143,6 +177,7 @@ fn mariadb_gets_users_databases_and_grants() {
             machine.converges("mysql_grants.absent", grant);
         }
 
+        // `revoke_first` takes away `drop`. The `_` in the name must not act as a wildcard.
         machine.converges("mysql_grants.present", grant("create, drop", "my_app.*"));
         machine.converges(
             "mysql_grants.present",
@@ -160,6 +195,7 @@ fn mariadb_gets_users_databases_and_grants() {
             "Access denied",
         );
 
+        // Once the user needs a client certificate, the password alone is rejected.
         let tls = |option| with(&grant("usage", "*.*"), json!({"ssl_option": [option]}));
         machine.fails("mysql_grants.present", tls(json!({"TLS": true})), "ssl_option takes SSL");
         machine.converges("mysql_grants.present", tls(json!({"SUBJECT": "/CN=a"})));
@@ -169,6 +205,8 @@ fn mariadb_gets_users_databases_and_grants() {
             json!({"name": "my_app", "connection_default_file": "/etc/mysql/debian.cnf"}),
         );
         machine.converges("mysql_user.absent", json!({"name": HOSTILE}));
+
+        // A stopped server is an error, and is not taken to mean that the user is absent.
         machine.sh("systemctl stop mariadb");
         machine.fails("mysql_user.absent", json!({"name": HOSTILE}), "Can't connect");
     });

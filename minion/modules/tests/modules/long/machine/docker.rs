@@ -1,4 +1,5 @@
-//! Debian's Docker daemon and a registry, on the throwaway machine.
+//! Tests of the Docker states against Debian's Docker daemon and a registry, on the throwaway
+//! machine.
 
 use super::{provider, watched};
 use crate::files::sandbox::{Sandbox, with};
@@ -13,13 +14,18 @@ fn docker_gets_images_containers_and_networks() {
     });
 }
 
+/// Checks that images are built, pulled, loaded from a file and removed.
 fn images(machine: &Sandbox) {
     machine.sh(r"mkdir app; printf 'FROM base\nARG V\nENV V=$V\n' > app/Recipe");
     let app = json!({"name": "localhost:5000/app", "tag": 1});
     let build = |version| {
         with(
             &app,
-            json!({"build": machine.real("/app"), "dockerfile": "Recipe", "kwargs": {"buildargs": {"V": version}}}),
+            json!({
+                "build": machine.real("/app"),
+                "dockerfile": "Recipe",
+                "kwargs": {"buildargs": {"V": version}},
+            }),
         )
     };
 
@@ -40,29 +46,45 @@ fn images(machine: &Sandbox) {
     machine.sh("docker rmi localhost:5000/app:1");
 }
 
+/// Checks that containers are compared with their state and replaced only when they differ.
 fn containers(machine: &Sandbox) {
     let running = "docker_container.running";
     machine.sh("docker run -d --name web -p 80:80 -v /srv:/srv -e A=1 --cap-drop mknod base");
-    let web = json!({"name": "web", "image": "base", "publish": "80:80", "binds": "/srv:/srv", "env": "A=1", "cap_drop": "MKNOD"});
+    let web = json!({
+        "name": "web",
+        "image": "base",
+        "publish": "80:80",
+        "binds": "/srv:/srv",
+        "env": "A=1",
+        "cap_drop": "MKNOD",
+    });
     machine.holds(running, web.clone());
 
-    // What a killed run leaves.
+    // Simulate the temporary container that a killed run leaves behind.
     machine.sh("docker create --name web.saltern-new base");
 
-    for (mistake, says) in [
+    // An invalid new configuration must leave the existing container running.
+    for (mistake, expected_error) in [
         (json!({"memory": 1}), "Docker answers 400"),
         (json!({"image": "localhost:5000/nonesuch"}), "not found"),
         (json!({"networks": ["nonesuch"]}), "add a docker_network.present"),
     ] {
-        machine.fails(running, with(&web, mistake), says);
+        machine.fails(running, with(&web, mistake), expected_error);
         machine.holds(running, web.clone());
     }
 
-    let more = json!({
-        "image": "localhost:5000/app:1", "env": {"A": "é \"\\\n"}, "rm": true, "entrypoint": "/bin/serve", "labels": "plain",
-        "healthcheck": {"test": "true"}, "memory": "64m", "mounts": [{"type": "tmpfs", "target": "/a"}],
+    // A changed configuration replaces the container. So does removing an option.
+    let new_options = json!({
+        "image": "localhost:5000/app:1",
+        "env": {"A": "é \"\\\n"},
+        "rm": true,
+        "entrypoint": "/bin/serve",
+        "labels": "plain",
+        "healthcheck": {"test": "true"},
+        "memory": "64m",
+        "mounts": [{"type": "tmpfs", "target": "/a"}],
     });
-    machine.converges(running, with(&web, more));
+    machine.converges(running, with(&web, new_options));
     machine.converges(running, web.clone());
     let linked = json!({"name": "linked", "image": "base", "links": "web:www", "read_only": true});
     machine.converges(running, linked.clone());
@@ -77,18 +99,26 @@ fn containers(machine: &Sandbox) {
         "executable file not found",
     );
 
+    // A watched change sends the signal in `watch_action`, or else replaces the container.
     watched(machine, running, &with(&web, json!({"watch_action": "SIGHUP"})));
     machine.sh("until docker logs web | grep reloaded; do sleep 0.1; done");
     assert!(watched(machine, running, &web)["container_id"]["removed"].is_array());
+
+    // A name must not be mistaken for the prefix of a container's ID.
     machine.holds(
         "docker_container.absent",
         json!({"name": &machine.sh("docker ps -q")[..2], "force": true}),
     );
 }
 
+/// Checks that networks are created, changed and removed, and that containers stay connected.
 fn networks(machine: &Sandbox) {
     let back = json!({"name": "back", "subnet": "10.9.0.0/24"});
-    let db = json!({"name": "db", "image": "base", "networks": [{"back": {"aliases": "store", "ipv4_address": "10.9.0.7"}}]});
+    let db = json!({
+        "name": "db",
+        "image": "base",
+        "networks": [{"back": {"aliases": "store", "ipv4_address": "10.9.0.7"}}],
+    });
     machine.converges("docker_network.present", back.clone());
     machine.converges("docker_container.running", db.clone());
     machine.converges("docker_network.present", with(&back, json!({"containers": ["web"]})));

@@ -1,8 +1,9 @@
-//! The tables of [`crate::faults`] that need the real programs.
+//! Runs the [`crate::faults`] tables that need real system programs.
 
 use super::on_machine;
 use crate::faults::{self, Root};
 
+/// Runs the fault table named `table` on a throwaway machine.
 fn check(table: &str) {
     faults::run_if_victim();
     on_machine("nothing", "Debian", |_| faults::check(table, Root::Machine));

@@ -1,5 +1,5 @@
-//! The real programs, on the throwaway Debian of `jepsen/salt/machine`. Each test boots one and
-//! runs itself again inside.
+//! Tests against real system programs, on the throwaway Debian machine of `jepsen/salt/machine`.
+//! Each test boots a machine and reruns itself inside.
 
 mod databases;
 mod docker;
@@ -14,17 +14,18 @@ use serde_json::json;
 use std::path::Path;
 use std::process::Command;
 
-/// All that the tests install: fetching waits for every running machine, so it is done once.
+/// The packages that any of these tests needs. They are fetched together, because a fetch has to
+/// wait for every running machine.
 const PACKAGES: &str = "dnf rpm createrepo-c pacman-package-manager makepkg libarchive-tools \
                         openrc python3-venv virtualenv openssh-server gnupg iptables supervisor \
                         apache2-utils ruby debconf-utils postgresql mariadb-server docker.io \
                         docker-registry busybox-static curl";
 
-/// What stands before and behind a transcript in the output of a machine.
+/// The marker before and after a transcript of commands in a machine's output.
 const CUT: &str = "\n----- transcript -----\n";
 
-/// Runs a program of `jepsen/salt`, and returns what it said. `ops/test` leaves these tests out
-/// where no machine boots.
+/// Runs a tool from `jepsen/salt` and returns its standard output followed by its standard error.
+/// Panics if the tool fails. `ops/test` skips these tests on hosts that cannot boot a machine.
 fn run(program: &str, arguments: &[String]) -> String {
     let output = Command::new(format!("{REPOSITORY}/jepsen/salt/{program}"))
         .args(arguments)
@@ -36,14 +37,21 @@ fn run(program: &str, arguments: &[String]) -> String {
     stdout + &stderr
 }
 
-/// Runs `scenario` on a machine that has been prepared for `subject`.
+/// Runs `scenario` as root on a throwaway machine, after the script `prepare` has set up `subject`
+/// (such as "apt") there.
+///
+/// Outside the machine, this function boots one, reruns the current test in it, and asserts that
+/// the test passed.
 fn on_machine(subject: &str, os_family: &str, scenario: impl FnOnce(&Sandbox)) {
+    // Inside the machine, run the scenario against the real root directory.
     if Path::new("/machine/run").exists() {
         let mut machine = Sandbox::new(&format!("'{HERE}/prepare' {subject}"));
         machine.host = handle(&machine, os_family, "/");
-        return scenario(&machine);
+        scenario(&machine);
+        return;
     }
 
+    // Boot a machine with the repository and this test binary mounted, and rerun the test.
     let program = std::env::current_exe().expect("this program");
     let thread = std::thread::current();
     let mut arguments: Vec<String> =
@@ -53,24 +61,28 @@ fn on_machine(subject: &str, os_family: &str, scenario: impl FnOnce(&Sandbox)) {
         ["-x.", "/opt/test", "--nocapture", "--exact", thread.name().expect("the test")]
             .map(Into::into),
     );
-    let said = run("machine", &arguments);
-    assert!(said.contains(" 1 passed"), "{said}");
-    if let Some(transcript) =
-        said.split(CUT).nth(1).filter(|_| std::env::var_os("SALTERN_RECORD").is_some())
+    let output = run("machine", &arguments);
+    assert!(output.contains(" 1 passed"), "{output}");
+
+    // On request, save the commands and their output, so that other tests can replay them.
+    if let Some(transcript) = output.split(CUT).nth(1)
+        && std::env::var_os("SALTERN_RECORD").is_some()
     {
         std::fs::write(format!("{HERE}/recorded/{subject}.txt"), transcript).expect("written");
     }
 }
 
-/// The test that is also replayed, and then `more`.
-fn provider(name: &str, os_family: &str, more: impl FnOnce(&Sandbox)) {
+/// Runs the shared scenario for the provider `name` (such as "apt") on a throwaway machine and
+/// prints its transcript for recording. Then runs `extra_checks` on the same machine.
+fn provider(name: &str, os_family: &str, extra_checks: impl FnOnce(&Sandbox)) {
     on_machine(name, os_family, |machine| {
         println!("{CUT}{}{CUT}", tell(name, None));
-        more(machine);
+        extra_checks(machine);
     });
 }
 
-/// The changes that a state makes when one that it watches has changed.
+/// Runs `state` as if a watched state had changed, asserts that it succeeds, and returns its
+/// changes.
 #[track_caller]
 fn watched(machine: &Sandbox, state: &str, arguments: &serde_json::Value) -> serde_json::Value {
     let arguments = arguments.as_object().expect("a mapping");
@@ -82,6 +94,8 @@ fn watched(machine: &Sandbox, state: &str, arguments: &serde_json::Value) -> ser
     report.changes
 }
 
+/// Checks that a package can be installed from a file with the extension `suffix`, and that
+/// `pkg_verify` reinstalls it after one of its files is deleted.
 fn package_files_are_installed_and_verified(machine: &Sandbox, suffix: &str) {
     machine.sh(&format!("cp /srv/repo/alpha-1.0.{suffix} srv/package"));
     let file =
@@ -94,7 +108,8 @@ fn package_files_are_installed_and_verified(machine: &Sandbox, suffix: &str) {
     machine.converges("pkg.purged", json!({"name": "alpha"}));
 }
 
-/// Compares random versions with `oracle`, a command that prints -1, 0 or 1 for `$a` and `$b`.
+/// Checks that `pkg.version_cmp` agrees with `oracle` on 200 pairs of random versions. `oracle` is
+/// a shell command that prints -1, 0 or 1 for the versions `$a` and `$b`.
 fn versions_are_ordered_as_by(machine: &Sandbox, oracle: &str) {
     let version = |seed: u16| {
         let bytes = *blake3::hash(&seed.to_be_bytes()).as_bytes();
@@ -119,12 +134,16 @@ fn apt_installs_holds_and_purges() {
         machine.converges("pkg.purged", json!({"name": "beta"}));
         machine.sh("test ! -e /etc/beta.conf");
         package_files_are_installed_and_verified(machine, "deb");
+
+        // A package file must contain the package that the state names.
         let misnamed = json!({"name": "file", "sources": [{"gamma": "salt://package"}]});
         machine.fails(
             "pkg.installed",
             misnamed,
             "The following packages failed to install/update: gamma",
         );
+
+        // A held package is upgraded only with `update_holds`.
         machine.converges("pkg.installed", json!({"name": "alpha", "hold": true}));
         machine.fails(
             "pkg.installed",
@@ -137,6 +156,7 @@ fn apt_installs_holds_and_purges() {
         );
         assert_eq!(machine.call("pkg.unhold alpha")["alpha"]["changes"]["old"], "hold");
 
+        // `only_upgrade` skips missing packages. The state rejects the virtual package `letter`.
         machine.holds(
             "pkg.installed",
             json!({"name": "beta,letter", "hold": true, "only_upgrade": true}),
@@ -148,6 +168,8 @@ fn apt_installs_holds_and_purges() {
         );
         machine.call("pkg.install letter");
         machine.call("pkg.install beta");
+
+        // A dry run also reports the dependent package that would be removed.
         assert_eq!(
             machine.run("pkg.removed", &json!({"name": "alpha"}), true).changes["beta"]["new"],
             "removed"
@@ -162,7 +184,10 @@ fn apt_installs_holds_and_purges() {
 #[test]
 fn the_next_run_goes_on_after_dpkg_was_locked_killed_or_out_of_space() {
     on_machine("apt", "Debian", |machine| {
-        let (beta, both) = (json!({"name": "beta"}), json!({"name": "alpha,beta"}));
+        let beta = json!({"name": "beta"});
+        let both = json!({"name": "alpha,beta"});
+
+        // While another process holds dpkg's lock, the state times out.
         let lock = std::fs::File::create("/var/lib/dpkg/lock-frontend").expect("the lock");
         rustix::fs::fcntl_lock(&lock, rustix::fs::FlockOperation::LockExclusive).expect("locked");
         machine.fails(
@@ -172,7 +197,8 @@ fn the_next_run_goes_on_after_dpkg_was_locked_killed_or_out_of_space() {
         );
         drop(lock);
 
-        for (fault, says, remedy) in [
+        // After each fault, installing the same or another package must leave dpkg consistent.
+        for (fault, expected_error, remedy) in [
             ("touch /tmp/kill-postinst", "dpkg exited unexpectedly", "true"),
             ("touch /tmp/kill-preinst", "dpkg exited unexpectedly", "true"),
             (
@@ -183,7 +209,7 @@ fn the_next_run_goes_on_after_dpkg_was_locked_killed_or_out_of_space() {
         ] {
             for next in [&beta, &json!({"name": "alpha"})] {
                 machine.sh(fault);
-                machine.fails("pkg.installed", beta.clone(), says);
+                machine.fails("pkg.installed", beta.clone(), expected_error);
                 machine.sh(remedy);
                 machine.converges("pkg.installed", next.clone());
                 assert_eq!(machine.sh("dpkg --audit"), "", "{fault}");
@@ -199,15 +225,18 @@ fn apt_trusts_a_repository_by_its_key() {
         let unsigned = json!({"name": "deb file:/srv/repo ./"});
         machine.fails("pkgrepo.managed", unsigned.clone(), "NO_PUBKEY");
 
-        for more in [
-            json!({"signedby": "/etc/apt/keyrings/a.gpg", "file": "/etc/apt/sources.list.d/a.sources"}),
+        for key_options in [
+            json!({
+                "signedby": "/etc/apt/keyrings/a.gpg",
+                "file": "/etc/apt/sources.list.d/a.sources",
+            }),
             json!({}),
         ] {
             machine.converges("pkgrepo.absent", unsigned.clone());
             machine.sh("rm -r /var/lib/apt/lists/*");
             machine.converges(
                 "pkgrepo.managed",
-                with(&with(&unsigned, more), json!({"key_url": "/srv/repo/key.asc"})),
+                with(&with(&unsigned, key_options), json!({"key_url": "/srv/repo/key.asc"})),
             );
             assert_eq!(machine.call("pkg.latest_version alpha"), "2.0-1");
         }
@@ -257,6 +286,7 @@ fn systemd_restarts_reloads_and_masks() {
                 .comment
         };
 
+        // A watched change starts a stopped service. A dry run or a reload keeps its process.
         assert_eq!(watch(true, false), "Service started");
         let first = pid();
         machine.sh("rm /tmp/reloaded");
@@ -266,6 +296,7 @@ fn systemd_restarts_reloads_and_masks() {
         );
         assert_eq!(pid(), first);
 
+        // A restart picks up the changed unit file.
         machine.sh("rm /tmp/reloaded; sed -i 's/sleep 1000/sleep 2000/' \
                  /etc/systemd/system/demo.service");
         assert_eq!(watch(false, false), "Service restarted");
@@ -278,6 +309,7 @@ fn systemd_restarts_reloads_and_masks() {
 
         assert_eq!(machine.call("service.status dem*"), json!({"demo": true}));
 
+        // A masked service starts only with `unmask`.
         machine.converges("service.masked", json!({"name": "cron"}));
         machine.converges("service.dead", json!({"name": "cron"}));
         let running = machine.call("service.get_running").to_string();
@@ -288,6 +320,8 @@ fn systemd_restarts_reloads_and_masks() {
         machine.call("service.mask cron runtime=True");
         machine.converges("service.unmasked", json!({"name": "cron", "runtime": true}));
         machine.holds("service.running", json!({"name": "dbus", "enable": true}));
+
+        // A service that exits right after it starts counts as a failure.
         machine.sh("sed -i s/false/true/ /etc/systemd/system/broken.service");
         machine.fails(
             "service.running",
@@ -295,6 +329,7 @@ fn systemd_restarts_reloads_and_masks() {
             "failed to start: its log says why",
         );
 
+        // A new init script is available only after systemd has reloaded its units.
         machine.sh("echo '#!/bin/sh' > /etc/init.d/script; chmod +x /etc/init.d/script");
         machine.fails(
             "service.running",
@@ -304,11 +339,13 @@ fn systemd_restarts_reloads_and_masks() {
         machine.call("service.systemctl_reload");
         machine.converges("service.running", json!({"name": "script"}));
 
+        // A service that is enabled only until the next boot does not count as enabled.
         machine.sh("systemctl enable --runtime demo");
         machine.converges("service.enabled", json!({"name": "demo"}));
         machine.converges("service.disabled", json!({"name": "getty@"}));
         assert!(machine.call("ps.pgrep systemd-journald").is_array());
 
+        // The remaining checks cover other functions that need a machine with systemd.
         machine.call("system.reboot 30");
         machine.sh("grep MODE=reboot /run/systemd/shutdown/scheduled; shutdown -c");
         answers(
@@ -340,7 +377,9 @@ fn cron_keeps_the_users_own_lines() {
 #[test]
 fn accounts_are_added_changed_and_removed() {
     on_machine("ssh", "Debian", |machine| {
-        let ada = |more| with(&json!({"name": "ada"}), more);
+        let ada = |options| with(&json!({"name": "ada"}), options);
+
+        // Passwords are hashed, and a hash that another tool made is recognised.
         machine.converges("group.present", json!({"name": "crew", "members": ["games"]}));
         machine.converges(
             "user.present",
@@ -354,14 +393,15 @@ fn accounts_are_added_changed_and_removed() {
         machine.sh("echo ada:three | chpasswd --crypt-method SHA256");
         machine.holds("user.present", ada(json!({"password": "three", "hash_password": true})));
 
-        for more in [
+        for options in [
             json!({"password_lock": true}),
             json!({"password_lock": false}),
             json!({"empty_password": true}),
         ] {
-            machine.converges("user.present", ada(more));
+            machine.converges("user.present", ada(options));
         }
 
+        // The account has no password, so it cannot be unlocked once it is locked.
         machine.converges(
             "user.present",
             ada(json!({"home": "/srv/a/ada", "password_lock": true, "inactdays": 3})),
@@ -372,6 +412,7 @@ fn accounts_are_added_changed_and_removed() {
             "These values could not be changed",
         );
 
+        // A host key is stored only if its fingerprint matches.
         let known = json!({"name": "localhost", "user": "ada"});
         let fingerprint =
             machine.sh("ssh-keygen -lf /etc/ssh/ssh_host_ed25519_key.pub | cut -d' ' -f2");
@@ -389,6 +430,7 @@ fn accounts_are_added_changed_and_removed() {
             "1"
         );
 
+        // The file is accessed as its user, so a link cannot expose root's files.
         machine.sh("ln -sf /etc/shadow ~ada/.ssh/known_hosts");
         machine.fails("ssh_known_hosts.present", known, "Permission denied");
 
@@ -396,13 +438,16 @@ fn accounts_are_added_changed_and_removed() {
         machine.converges("user.absent", ada(json!({"purge": true})));
         machine.converges("group.absent", json!({"name": "crew"}));
 
-        let by_hand = "group.add band 3000; group.chgid band 3001; \
+        // Call the execution functions for users and groups, then check their combined effect.
+        let calls = "group.add band 3000; group.chgid band 3001; \
                        user.add bob groups=audio,video fullname=B; user.chuid bob 3002; \
                        user.chgid bob band; user.chshell bob /bin/bash; \
                        user.chhome bob /srv/bob True; user.chgroups bob tape True; \
                        group.deluser audio bob; group.adduser fax bob; group.members video games; \
                        user.chworkphone bob 12; user.rename bob rob; group.delete bob";
-        by_hand.split("; ").for_each(|line| assert_eq!(machine.call(line), true, "{line}"));
+        for line in calls.split("; ") {
+            assert_eq!(machine.call(line), true, "{line}");
+        }
         let found = machine.sh("cd /srv/bob; getent passwd rob; id -Gn rob");
         assert_eq!(found.trim(), "rob:x:3002:3001:B,,12:/srv/bob:/bin/bash\nband fax tape");
         assert_eq!(
@@ -418,7 +463,12 @@ fn pip_fills_the_environment_of_a_user() {
     on_machine("pip", "Debian", |machine| {
         machine.sh("mkdir srv/app; echo '-r ../base.txt' > srv/app/all.txt; \
                  echo 'alpha<2' > srv/base.txt");
-        let common = json!({"user": "games", "bin_env": "/tmp/env", "no_index": true, "find_links": "/srv/repo"});
+        let common = json!({
+            "user": "games",
+            "bin_env": "/tmp/env",
+            "no_index": true,
+            "find_links": "/srv/repo",
+        });
         let environment =
             with(&common, json!({"name": "/tmp/env", "requirements": "salt://app/all.txt"}));
         assert_eq!(
@@ -440,10 +490,12 @@ fn pip_fills_the_environment_of_a_user() {
             json!({"name": "beta", "bin_env": "/tmp/env", "user": "games"}),
         );
 
+        // Code in the virtualenv runs as its owner, even if the call asks for root.
         machine.sh(r#"cd /tmp/env/lib/*/site-packages; echo 'import os; os.system("id -un > /tmp/who")' > trap.pth"#);
         assert_eq!(machine.call("pip.list al /tmp/env user=root"), json!({"alpha": "2.0"}));
         assert_eq!(machine.sh("cat /tmp/who").trim(), "games");
 
+        // A virtualenv that several users can change is rejected, and so is a relative path.
         machine.sh("chown daemon /tmp/env/bin");
         machine.call_fails("pip.list bin_env=/tmp/env", "More than one user can put code into");
         machine.call_fails("pip.list bin_env=../tmp/pip", "bin_env has to be an absolute path");
@@ -455,8 +507,8 @@ fn pip_fills_the_environment_of_a_user() {
     });
 }
 
-/// Our own trees; the public ones too, which takes much longer, if `SALTERN_FORMULAS` names their
-/// directory.
+/// Compares Salt and Saltern on this repository's state trees. If `SALTERN_FORMULAS` names a
+/// directory of public formulas, they are compared too, which takes much longer.
 #[test]
 fn stock_salt_and_saltern_leave_equal_machines() {
     let minion = std::env::current_exe().expect("this program").with_file_name("../saltern-minion");

@@ -1,5 +1,5 @@
-//! iptables, mount, update-alternatives, debconf, gem, htpasswd and supervisord, on the throwaway
-//! machine.
+//! Tests of the states for iptables, mount, update-alternatives, debconf, gem, htpasswd and
+//! supervisord, on the throwaway machine.
 
 use super::{on_machine, watched};
 use crate::files::sandbox::{Sandbox, with};
@@ -15,7 +15,8 @@ fn the_firewall_mounts_and_small_programs_converge() {
         supervisord(machine);
         gems_answers_and_passwords(machine);
 
-        // As in Salt, a backup keeps its owner only on the file system of /tmp.
+        // As in Salt, a backup file keeps its owner only if it is on the same file system as
+        // `/tmp`.
         machine.sh("echo a | tee /etc/f /tmp/f; chown games /etc/f /tmp/f");
         for name in ["/etc/f", "/tmp/f"] {
             machine.converges("file.comment", json!({"name": name, "regex": "^a"}));
@@ -25,12 +26,19 @@ fn the_firewall_mounts_and_small_programs_converge() {
 }
 
 fn firewall(machine: &Sandbox) {
-    let jump = json!({"name": "a", "chain": "INPUT", "jump": "web", "proto": "tcp", "dports": ["!80", 443], "save": true});
+    let jump = json!({
+        "name": "a",
+        "chain": "INPUT",
+        "jump": "web",
+        "proto": "tcp",
+        "dports": ["!80", 443],
+        "save": true,
+    });
     machine.fails("iptables.append", jump.clone(), "does not exist");
     machine.converges("iptables.chain_present", json!({"name": "web"}));
     machine.converges("iptables.append", jump.clone());
 
-    // As after a run that was killed before it had saved.
+    // Simulate a run that was killed after it added the rule but before it saved the rules.
     machine.sh("rm /etc/iptables/rules.v4");
     assert_eq!(
         machine.converges("iptables.append", jump.clone()),
@@ -53,35 +61,38 @@ fn firewall(machine: &Sandbox) {
     );
 }
 
+/// Checks that file systems are mounted, remounted and unmounted, and that `/etc/fstab` is
+/// unchanged in the end.
 fn mounts(machine: &Sandbox) {
     let fstab = machine.sh("cat /etc/fstab");
-    let fast = json!({"name": "/mnt/a b", "device": "tmpfs", "fstype": "tmpfs", "mkmnt": true});
-    machine.fails("mount.mounted", with(&fast, json!({"opts": "nonesuch"})), "mount failed");
+    let tmpfs = json!({"name": "/mnt/a b", "device": "tmpfs", "fstype": "tmpfs", "mkmnt": true});
+    machine.fails("mount.mounted", with(&tmpfs, json!({"opts": "nonesuch"})), "mount failed");
     assert_eq!(machine.sh("cat /etc/fstab"), fstab);
     for opts in ["size=1%,mode=0750,uid=games,nofail", "size=1M,noexec", "size=1M"] {
-        machine.converges("mount.mounted", with(&fast, json!({"opts": opts})));
+        machine.converges("mount.mounted", with(&tmpfs, json!({"opts": opts})));
         assert_eq!(machine.sh("findmnt '/mnt/a b'").contains("noexec"), opts.contains("noexec"));
     }
 
-    watched(machine, "mount.mounted", &fast);
+    watched(machine, "mount.mounted", &tmpfs);
     machine.fails(
         "mount.mounted",
-        with(&fast, json!({"device": "LABEL=nonesuch"})),
+        with(&tmpfs, json!({"device": "LABEL=nonesuch"})),
         "keeps what it has",
     );
 
     for dir in ["/usr", "/etc"] {
         machine.converges(
             "mount.mounted",
-            with(&fast, json!({"device": dir, "fstype": "none", "opts": "bind,ro"})),
+            with(&tmpfs, json!({"device": dir, "fstype": "none", "opts": "bind,ro"})),
         );
     }
 
-    let gone = json!({"name": "/mnt/a b", "persist": true});
-    let open = std::fs::File::open("/mnt/a b/passwd").expect("bound");
-    machine.fails("mount.unmounted", gone.clone(), "busy");
-    drop(open);
-    machine.converges("mount.unmounted", gone);
+    // Unmounting fails while a file is open.
+    let unmount = json!({"name": "/mnt/a b", "persist": true});
+    let open_file = std::fs::File::open("/mnt/a b/passwd").expect("bound");
+    machine.fails("mount.unmounted", unmount.clone(), "busy");
+    drop(open_file);
+    machine.converges("mount.unmounted", unmount);
     assert_eq!(machine.sh("cat /etc/fstab"), fstab);
 }
 
@@ -101,8 +112,10 @@ fn alternatives(machine: &Sandbox) {
     answers(
         machine,
         json!({
-            "alternatives.show_current letter": "/usr/bin/tac", "alternatives.show_link letter": "/opt/letter",
-            "alternatives.check_exists letter /usr/bin/ta": false, "alternatives.check_installed letter /usr/bin/tac": true,
+            "alternatives.show_current letter": "/usr/bin/tac",
+            "alternatives.show_link letter": "/opt/letter",
+            "alternatives.check_exists letter /usr/bin/ta": false,
+            "alternatives.check_installed letter /usr/bin/tac": true,
         }),
     );
 }
@@ -126,7 +139,10 @@ fn gems_answers_and_passwords(machine: &Sandbox) {
     machine.converges("gem.installed", json!({"name": "alpha", "version": "< 2"}));
     machine.converges("gem.installed", json!({"name": "alpha", "version": 2.0}));
     machine.converges("gem.removed", json!({"name": "alpha"}));
-    let data = json!({"a/word": {"type": "password", "value": "a #b"}, "a/empty": {"type": "string", "value": ""}});
+    let data = json!({
+        "a/word": {"type": "password", "value": "a #b"},
+        "a/empty": {"type": "string", "value": ""},
+    });
     assert_eq!(
         machine.converges("debconf.set", json!({"name": "a", "data": data}))["a/word"],
         "(password hidden)"
