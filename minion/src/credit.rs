@@ -1,59 +1,60 @@
-//! How many bytes of returns may go to the master now. Pure.
+//! Flow control for job returns: decides how many bytes the minion may send to its master now. This
+//! module does no I/O.
 //!
-//! ```text
-//!   window   always there: RETURN_WINDOW_BYTES unanswered at a time         small returns go at once
-//!   credit   given on demand: want ─▶ … ─▶ credit                           a full outbox waits for its turn
-//! ```
+//! A fleet that reconnects with full outboxes could send a thousand times more than its masters can
+//! accept, only to be told to retry later. To prevent this, a minion has two allowances:
 //!
-//! A fleet that comes back with full outboxes would otherwise send a thousand times what its
-//! masters can take, to be told to come back later. So what does not fit the window is asked for,
-//! and the master gives in turn.
+//! - The **window** is always available. Up to `RETURN_WINDOW_BYTES` may be unacknowledged at a
+//!   time, so small returns are sent immediately.
+//! - **Credit** covers anything larger. The minion requests it with a `Want` message, and the
+//!   master serves its minions in turn.
 //!
-//! A master that gives credit says so before it grants its fan-out. Until then the minion cannot
-//! tell and uses only the window, so it never floods a master with its outbox on reconnecting.
+//! A master that supports credit announces this before it grants access to its fan-out. Until one
+//! of the two happens, the minion uses only the window, so it never floods a master with its outbox
+//! on reconnecting.
 //!
-//! **Invariants.** A master that gives no credit is sent everything. At most one `Want` is open.
-//! What was charged to the window is given back when its call is over, whatever became of it;
-//! credit is spent once.
+//! **Invariants.** There is no limit for a master that does not support credit. At most one `Want`
+//! is outstanding. Bytes charged to the window are released when their call ends, whatever its
+//! result. Credit is spent only once.
 
 use saltern_wire::cast;
 use saltern_wire::limits::RETURN_WINDOW_BYTES;
 
-/// What a call was charged to.
+/// The allowance that a call carrying job returns was charged to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum InFlight {
-    /// So many bytes of the window, until it is over.
+    /// The call occupies this many bytes of the window until it ends.
     Window(usize),
-    /// Credit, which is spent, or nothing.
+    /// Nothing is released when the call ends. Either it spent credit, or the master sets no limit.
     Spent,
 }
 
-/// Whether a master gives credit.
+/// Whether a master supports credit-based flow control.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 enum Giving {
-    /// It has not said yet.
+    /// The master has neither sent credit nor granted its fan-out yet.
     #[default]
     Unknown,
-    /// It does.
+    /// The master has sent a credit message.
     Yes,
-    /// It is an older one, which does not.
+    /// The master runs an older version without credit.
     No,
 }
 
-/// What one session allows.
+/// The number of bytes of job returns that the minion may send in one session with a master.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Credit {
     giving: Giving,
-    /// Bytes of the window that are in use.
+    /// The bytes of the window that are occupied by calls in flight.
     used: usize,
-    /// Bytes beyond the window.
+    /// The unspent credit from the master, in bytes. Credit is separate from the window.
     given: usize,
-    /// A wish is open.
+    /// Whether a request for credit is outstanding.
     asked: bool,
 }
 
 impl Credit {
-    /// Most bytes that the next call may carry.
+    /// Returns the maximum number of bytes that the next call may carry.
     pub fn room(&self) -> usize {
         if self.giving == Giving::No { usize::MAX } else { self.window().max(self.given) }
     }
@@ -62,7 +63,8 @@ impl Credit {
         RETURN_WINDOW_BYTES.saturating_sub(self.used)
     }
 
-    /// A call of so many bytes goes: from the window if they fit.
+    /// Accounts for a call of `bytes` bytes that is about to be sent. The call is charged to the
+    /// window if it fits there, and to the credit otherwise.
     pub fn charge(&mut self, bytes: usize) -> InFlight {
         if self.giving == Giving::No {
             return InFlight::Spent;
@@ -76,28 +78,34 @@ impl Credit {
         InFlight::Spent
     }
 
-    /// A call is over: answered, refused or given up.
+    /// Releases the window bytes of a call that has ended, whether it was answered, refused or
+    /// abandoned.
     pub fn handle_over(&mut self, charge: InFlight) {
         if let InFlight::Window(bytes) = charge {
             self.used = self.used.saturating_sub(bytes);
         }
     }
 
-    /// The master gives credit, in place of what was left.
+    /// Records a credit of `bytes` bytes from the master, which replaces any unspent credit.
     pub fn handle_credit(&mut self, bytes: u64) {
         self.asked &= self.giving != Giving::Yes;
         self.giving = Giving::Yes;
         self.given = cast::saturating::<usize>(bytes);
     }
 
-    /// The master has granted its fan-out. One that gives credit has said so before.
+    /// Records that the master has granted access to its fan-out. A master that supports credit
+    /// sends a credit message before that, so a master that has sent none does not support it.
     pub fn handle_grant(&mut self) {
         if self.giving == Giving::Unknown {
             self.giving = Giving::No;
         }
     }
 
-    /// So many bytes wait that may not go: what to ask for, if nothing is asked for already.
+    /// Returns the number of bytes of credit to request, given that `waiting` bytes of returns
+    /// cannot be sent now. Marks the request as outstanding.
+    ///
+    /// Returns `None` if nothing is waiting, a request is already outstanding, or the master is not
+    /// known to support credit.
     pub fn want(&mut self, waiting: u64) -> Option<u64> {
         if self.giving != Giving::Yes || self.asked || waiting == 0 {
             return None;

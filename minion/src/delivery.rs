@@ -1,8 +1,12 @@
-//! Which outcomes go to the master next, and what its verdicts mean. Pure.
+//! The queue of job outcomes that the masters have not committed yet. This module does no I/O.
 //!
-//! **Invariants.** An outcome is in at most one call at a time; its parts go in order; it is done
-//! when every part has a verdict. Whatever a call's fate, an outcome is either done, set aside or
-//! waiting: none is lost here.
+//! An outcome is split into parts, and a call to the master carries parts of one or more outcomes.
+//! The master responds with a verdict for each part. [`Delivery`] chooses the parts for the next
+//! call and interprets the verdicts.
+//!
+//! **Invariants.** An outcome is in at most one call at a time. Its parts are sent in order, and it
+//! is done when every part has a verdict. No outcome is lost: however a call ends, each outcome in
+//! it is done, set aside as invalid, or queued again.
 
 use saltern_wire::JobId;
 use saltern_wire::job::{Recorded, ReturnPart};
@@ -10,69 +14,77 @@ use saltern_wire::limits::{RETURN_PART_OVERHEAD_BYTES, SESSION_MESSAGE_BYTES_MAX
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Most bytes of parts in one call: leaves room for the envelope in a session's message.
+/// The maximum number of bytes of return parts in one call. It leaves 64 KiB of a session message
+/// for the envelope.
 const CALL_BYTES_MAX: usize = SESSION_MESSAGE_BYTES_MAX - 64 * 1024;
 
-/// Most parts in one call: what a master puts into one log entry.
+/// The maximum number of return parts in one call, which is the number that a master puts into one
+/// log entry.
 const CALL_PARTS_MAX: usize = saltern_wire::limits::RETURNS_PER_ENTRY_MAX;
 
-/// Where an outcome's bytes are.
+/// The location of a job outcome that is waiting to be delivered.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Source {
-    /// In the outbox.
+    /// The outcome is a file in the outbox.
     Disk,
-    /// Here: of a pure function or a refusal.
+    /// The outcome is only in memory. This is used for refusals and for functions without side
+    /// effects.
     Memory(Arc<Vec<ReturnPart>>),
 }
 
-/// What reading an outcome from the outbox came to.
+/// The result of reading a job's outcome from the outbox.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Loaded {
-    /// Its parts.
+    /// The outcome, split into parts.
     Parts(Vec<ReturnPart>),
-    /// It was not read: not even its first part fits.
+    /// The outcome was not read, because even its first part exceeds the size limit.
     Large,
-    /// It cannot be read now.
+    /// The outcome cannot be read at the moment.
     Unreadable,
 }
 
+/// The delivery status of one job's outcome.
 #[derive(Debug, Clone)]
 struct Item {
     source: Source,
+    /// The index of the first part that has no verdict yet.
     next_part: u16,
     in_flight: bool,
-    /// The master called it invalid in company: it goes alone next time.
+    /// Whether the outcome must be sent in a call of its own. This is set when the master rejects a
+    /// call with several outcomes, to find out which outcome is invalid.
     suspect: bool,
 }
 
-/// One call on its way: what it carries.
+/// A summary of the job outcomes in one call that awaits the master's response.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Flight {
-    /// How many parts of each job, in the order of the call, and how many parts the whole has.
+    /// For each job, in the order of the call: its ID, the number of its parts in this call, and
+    /// the total number of parts of its outcome.
     pub jobs: Vec<(JobId, u16, u16)>,
-    /// What its parts weigh, in bytes.
+    /// The total size of the parts in the call, in bytes, including the overhead of each part.
     pub bytes: usize,
 }
 
-/// What the loop has to do after a verdict.
+/// The final result of delivering a job's outcome, for the agent to act on.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Settled {
-    /// The truth has it: forget it.
+    /// The masters have given their final verdict on the outcome, so the agent can delete it.
     Done(JobId, Source, Recorded),
-    /// The masters will never take it: put it aside for people.
+    /// The masters will never accept the outcome, for the given reason. The agent sets it aside for
+    /// an operator to inspect.
     Invalid(JobId, Source, String),
 }
 
-/// The outcomes that wait to be committed.
+/// The queue of job outcomes that are waiting for the masters to commit them.
 #[derive(Debug, Clone, Default)]
 pub struct Delivery {
     items: BTreeMap<JobId, Item>,
-    /// An outcome was left out of the last call for want of room.
+    /// Whether the last call left out an outcome because of the size limits.
     is_short: bool,
 }
 
 impl Delivery {
-    /// Adds an outcome; one that is there already stays as it is.
+    /// Queues the outcome of job `jid`. Does nothing if that job's outcome is already queued.
     pub fn add(&mut self, jid: JobId, source: Source) {
         self.items.entry(jid).or_insert(Item {
             source,
@@ -82,53 +94,60 @@ impl Delivery {
         });
     }
 
-    /// Whether an outcome of `jid` waits.
+    /// Returns whether the outcome of job `jid` is queued or in flight.
     pub fn contains(&self, jid: JobId) -> bool {
         self.items.contains_key(&jid)
     }
 
-    /// How many wait.
+    /// Returns the number of outcomes that are queued or in flight.
     pub fn len(&self) -> usize {
         self.items.len()
     }
 
-    /// Whether none waits.
+    /// Returns whether no outcome is queued or in flight.
     pub fn is_empty(&self) -> bool {
         self.items.is_empty()
     }
 
-    /// Bytes of outcomes kept in memory.
+    /// Returns the total size in bytes of the outcomes that are held in memory instead of the
+    /// outbox.
     pub fn memory_bytes(&self) -> usize {
-        let of = |item: &Item| match &item.source {
+        let bytes_of = |item: &Item| match &item.source {
             Source::Disk => 0,
             Source::Memory(parts) => {
                 parts.iter().map(|part| part.body.len() + RETURN_PART_OVERHEAD_BYTES).sum()
             }
         };
-        self.items.values().map(of).sum()
+        self.items.values().map(bytes_of).sum()
     }
 
-    /// Whether an outcome was left out of the last call for want of room.
+    /// Returns whether the last [`Self::next_call`] left out an outcome because of the size limits.
     pub fn is_short(&self) -> bool {
         self.is_short
     }
 
-    /// The next call, of at most `room` bytes: oldest outcomes first, as many as fit; one that does
-    /// not fit blocks no others. `load` reads an outcome's parts from the outbox, unless the first
-    /// has more bytes than it is told. `None` if nothing waits that fits.
+    /// Builds the next call to the master, with at most `bytes_max` bytes of return parts, and
+    /// marks its outcomes as in flight.
+    ///
+    /// The oldest outcomes go first. An outcome that does not fit does not block later ones.
+    /// `load(jid, limit)` reads an outcome from the outbox, unless its first part is larger than
+    /// `limit` bytes.
+    ///
+    /// Returns the parts and a summary to pass back with the master's response, or `None` if no
+    /// queued outcome fits.
     pub fn next_call(
         &mut self,
-        room: usize,
+        bytes_max: usize,
         mut load: impl FnMut(JobId, usize) -> Loaded,
     ) -> Option<(Vec<ReturnPart>, Flight)> {
-        let room = room.min(CALL_BYTES_MAX);
+        let bytes_max = bytes_max.min(CALL_BYTES_MAX);
         self.is_short = false;
 
         let mut parts: Vec<ReturnPart> = Vec::new();
         let mut flight = Flight::default();
         for (jid, item) in self.items.iter_mut().filter(|(_, item)| !item.in_flight) {
-            let left = room.saturating_sub(flight.bytes);
-            if left <= RETURN_PART_OVERHEAD_BYTES || parts.len() >= CALL_PARTS_MAX {
+            let bytes_left = bytes_max.saturating_sub(flight.bytes);
+            if bytes_left <= RETURN_PART_OVERHEAD_BYTES || parts.len() >= CALL_PARTS_MAX {
                 self.is_short = true;
                 break;
             }
@@ -136,11 +155,12 @@ impl Delivery {
                 continue;
             }
 
-            let own = match &item.source {
-                Source::Memory(own) if own.is_empty() => continue,
-                Source::Memory(own) => own.as_ref().clone(),
-                Source::Disk => match load(*jid, left - RETURN_PART_OVERHEAD_BYTES) {
-                    Loaded::Parts(own) if !own.is_empty() => own,
+            // Get the outcome's parts. Skip the outcome if they are not available.
+            let outcome_parts = match &item.source {
+                Source::Memory(outcome_parts) if outcome_parts.is_empty() => continue,
+                Source::Memory(outcome_parts) => outcome_parts.as_ref().clone(),
+                Source::Disk => match load(*jid, bytes_left - RETURN_PART_OVERHEAD_BYTES) {
+                    Loaded::Parts(outcome_parts) if !outcome_parts.is_empty() => outcome_parts,
                     Loaded::Parts(_) | Loaded::Unreadable => continue,
                     Loaded::Large => {
                         self.is_short = true;
@@ -149,11 +169,12 @@ impl Delivery {
                 },
             };
 
-            let whole = own[0].parts;
+            // Add as many of the unacknowledged parts as fit.
+            let total_parts = outcome_parts[0].parts;
             let mut taken = 0;
-            for part in own.into_iter().skip(usize::from(item.next_part)) {
+            for part in outcome_parts.into_iter().skip(usize::from(item.next_part)) {
                 let bytes = part.body.len() + RETURN_PART_OVERHEAD_BYTES;
-                if flight.bytes + bytes > room || parts.len() >= CALL_PARTS_MAX {
+                if flight.bytes + bytes > bytes_max || parts.len() >= CALL_PARTS_MAX {
                     self.is_short = true;
                     break;
                 }
@@ -165,7 +186,7 @@ impl Delivery {
 
             if taken > 0 {
                 item.in_flight = true;
-                flight.jobs.push((*jid, taken, whole));
+                flight.jobs.push((*jid, taken, total_parts));
                 if item.suspect {
                     break;
                 }
@@ -175,30 +196,32 @@ impl Delivery {
         (!parts.is_empty()).then_some((parts, flight))
     }
 
-    /// The master's verdicts, one a part.
+    /// Applies the master's response to a call, which has one verdict for each part, in order.
+    /// Returns the outcomes that are now completely delivered.
     pub fn handle_recorded(&mut self, flight: &Flight, verdicts: &[Recorded]) -> Vec<Settled> {
         let mut verdicts = verdicts.iter().copied();
         let mut settled = Vec::new();
-        for (jid, taken, whole) in &flight.jobs {
-            let own: Vec<Recorded> = verdicts.by_ref().take(usize::from(*taken)).collect();
+        for (jid, taken, total_parts) in &flight.jobs {
+            let job_verdicts: Vec<Recorded> = verdicts.by_ref().take(usize::from(*taken)).collect();
             let Some(item) = self.items.get_mut(jid) else { continue };
             item.in_flight = false;
             item.suspect = false;
 
-            // A master that answers with too few verdicts has not said anything about the rest.
-            item.next_part += u16::try_from(own.len()).unwrap_or(0);
-            if item.next_part < *whole {
+            // If the master sent too few verdicts, the remaining parts are sent again.
+            item.next_part += u16::try_from(job_verdicts.len()).unwrap_or(0);
+            if item.next_part < *total_parts {
                 continue;
             }
 
-            match own.iter().rev().find(|verdict| **verdict != Recorded::Part) {
+            // All parts are acknowledged. Any verdict other than `Part` is final for the outcome.
+            match job_verdicts.iter().rev().find(|verdict| **verdict != Recorded::Part) {
                 Some(verdict) => {
                     let source = item.source.clone();
                     self.items.remove(jid);
                     settled.push(Settled::Done(*jid, source, *verdict));
                 }
-                // Every part was kept and the whole never came together: the record went in
-                // between. Send it again.
+                // The master stored every part but never assembled the outcome, so it must have
+                // lost earlier parts in the meantime. Send all parts again.
                 None => item.next_part = 0,
             }
         }
@@ -206,7 +229,8 @@ impl Delivery {
         settled
     }
 
-    /// The call had no answer or was refused for now: everything in it waits again.
+    /// Queues the outcomes of a call again, after the call got no response or was refused
+    /// temporarily.
     pub fn handle_failed(&mut self, flight: &Flight) {
         for (jid, _, _) in &flight.jobs {
             if let Some(item) = self.items.get_mut(jid) {
@@ -215,8 +239,10 @@ impl Delivery {
         }
     }
 
-    /// The call was refused for good. Alone, an outcome is put aside; in company, each goes alone
-    /// next time.
+    /// Handles a call that the master rejected permanently.
+    ///
+    /// If the call had a single outcome, removes that outcome and returns it as invalid. Otherwise
+    /// returns nothing, and marks each outcome to be retried in a call of its own.
     pub fn handle_invalid(&mut self, flight: &Flight, reason: &str) -> Vec<Settled> {
         if let [(jid, _, _)] = flight.jobs[..] {
             let Some(item) = self.items.remove(&jid) else { return Vec::new() };
@@ -243,6 +269,7 @@ mod tests {
         JobId::mint(LogicalTime::from_unix_micros(1_795_392_390_000_000 + number * 1000), 1)
     }
 
+    /// Returns the parts of an outcome for job `number` whose value is a string of `len` bytes.
     fn parts(number: u64, len: usize) -> Vec<ReturnPart> {
         let value = Value::String("x".repeat(len));
         let outcome = Outcome {
@@ -255,6 +282,7 @@ mod tests {
         ReturnPart::split(jid(number), &outcome).expect("below the limit")
     }
 
+    /// Returns a queue with one in-memory outcome for each length in `lens`.
     fn filled(lens: &[usize]) -> Delivery {
         let mut delivery = Delivery::default();
         for (number, len) in (0..).zip(lens) {
@@ -293,16 +321,17 @@ mod tests {
         let mut delivery = filled(&[10, 100_000, 10]);
         delivery.add(jid(7), Source::Disk);
 
-        let mut asked = Vec::new();
+        // With a limit of 10,000 bytes, only the two small outcomes are sent.
+        let mut loads = Vec::new();
         let (_, flight) = delivery
-            .next_call(10_000, |jid, room| {
-                asked.push((jid, room));
+            .next_call(10_000, |jid, limit| {
+                loads.push((jid, limit));
                 Loaded::Large
             })
             .expect("two are small");
         assert_eq!(flight.jobs.iter().map(|(jid, ..)| *jid).collect::<Vec<_>>(), [jid(0), jid(2)]);
         assert_eq!(
-            asked,
+            loads,
             [(jid(7), 10_000 - flight.bytes - RETURN_PART_OVERHEAD_BYTES)],
             "the outbox knows what is left"
         );
@@ -310,6 +339,7 @@ mod tests {
         assert_eq!(delivery.next_call(10_000, none), None);
         assert!(delivery.is_short(), "the large one has not gone");
 
+        // With a higher limit, the large outcome is sent too.
         let (parts, flight) = delivery.next_call(200_000, none).expect("now it fits");
         assert_eq!(
             flight.bytes,
@@ -353,17 +383,17 @@ mod tests {
         let (_, flight) = delivery.next_call(usize::MAX, none).expect("three wait");
         assert!(delivery.handle_invalid(&flight, "too large").is_empty());
 
-        let mut aside = 0;
+        let mut set_aside = 0;
         let mut done = 0;
         while let Some((parts, flight)) = delivery.next_call(usize::MAX, none) {
             assert_eq!(parts.len(), 1, "alone");
             if parts[0].jid == jid(1) {
-                aside += delivery.handle_invalid(&flight, "too large").len();
+                set_aside += delivery.handle_invalid(&flight, "too large").len();
             } else {
                 done += delivery.handle_recorded(&flight, &[Recorded::Committed]).len();
             }
         }
 
-        assert_eq!((aside, done), (1, 2));
+        assert_eq!((set_aside, done), (1, 2));
     }
 }

@@ -1,10 +1,12 @@
-//! Where functions run. Production gives each job a process of its own; tests and the simulation
-//! run jobs in the process.
+//! The interface through which the agent runs jobs.
 //!
-//! **The contract.** [`Executor::start`] is called once for a jid in the life of a data directory,
-//! after its journal entry is on disk. The executor writes the job's outcome into the outbox before
-//! it says that the job ended. Once [`Executor::is_living`] has said no, the job runs nowhere and
-//! never will: the agent may report it as interrupted.
+//! In production, each job gets its own process. Tests and the simulation run jobs inside the
+//! agent's process.
+//!
+//! **The contract.** [`Executor::start`] is called at most once for a jid in the lifetime of a data
+//! directory, after the job's journal entry is on disk. The executor writes the job's outcome to
+//! the outbox before it reports that the job has ended. Once [`Executor::is_running`] has returned
+//! `false`, the job is not running and never will, so the agent may report it as interrupted.
 
 use crate::modules::{self, Context, Invocation};
 use crate::outbox;
@@ -28,32 +30,32 @@ use tokio::sync::mpsc::UnboundedSender;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-/// One job as it is handed to the executor.
+/// The description of one job that the agent passes to the executor.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Work {
-    /// Which job.
+    /// The ID of the job.
     pub jid: JobId,
-    /// The minion.
+    /// The ID of this minion.
     pub minion: MinionId,
-    /// `module.function`.
+    /// The function to run, as `module.function`.
     pub function: String,
-    /// Positional arguments.
+    /// The function's positional arguments.
     pub arguments: Vec<Value>,
-    /// Keyword arguments.
+    /// The function's keyword arguments.
     pub keywords: Map,
-    /// The revisions that the job names.
+    /// The git revisions of the files that the job is pinned to, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revisions: Option<Revisions>,
-    /// Who asked.
+    /// The user who submitted the job.
     pub user: String,
-    /// What the operator wrote as target.
+    /// The job's target expression, as the operator wrote it.
     pub target: Target,
-    /// Bytes of one stream of a command's output that are kept.
+    /// The maximum number of bytes to retain from each output stream of a command.
     pub output_bytes_max: u64,
-    /// Who runs it: the supervisor's pid, 0 before it started.
+    /// The process ID of the job's supervisor, or 0 if the supervisor has not started yet.
     pub pid: u32,
-    /// The minion's grains and its settings for states. They go to the supervisor, not into the
-    /// job's mark on disk.
+    /// The minion's grains and its settings for states. They are passed to the job's supervisor
+    /// process, but left out of the job's marker file on disk.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub host: Option<(Arc<Map>, StateSettings)>,
 }
@@ -63,7 +65,7 @@ impl Encoded for Work {
 }
 
 impl Work {
-    /// The work that `job` asks for.
+    /// Builds the executor's description of `job` for this minion.
     pub fn of(job: &Job, minion: &MinionId, output_bytes_max: usize) -> Self {
         Self {
             jid: job.jid,
@@ -80,7 +82,7 @@ impl Work {
         }
     }
 
-    /// What is called.
+    /// Returns the job's function name and arguments.
     pub fn invocation(&self) -> Invocation {
         Invocation {
             function: self.function.clone(),
@@ -90,52 +92,66 @@ impl Work {
     }
 }
 
-/// Where functions run.
+/// A way to run jobs on the minion, such as in separate processes or as tasks.
 pub trait Executor: Send + Sync + 'static {
-    /// The facts of the host. May block for some milliseconds.
+    /// Collects the host's built-in grains. May block for a few milliseconds.
     fn facts(&self) -> Map;
 
-    /// Runs a call inside this process: a pure function, or one of the mine.
+    /// Runs a call inside this process. This is used for functions without side effects and for
+    /// mine functions.
     fn call(&self, context: Context, call: Invocation) -> BoxFuture<'static, Outcome> {
         modules::run(context, call).boxed()
     }
 
-    /// Repairs what jobs need of the data directory, and says what is still wrong with it.
+    /// Repairs the parts of the data directory that jobs need. Returns the problem that remains, or
+    /// `None` if the directory is usable.
     fn check_dir(&self) -> Option<Trouble> {
         None
     }
 
-    /// Starts a job. When it ended, its outcome is in the outbox, unless a crash took it, and its
-    /// jid is sent to `ended`.
+    /// Starts a job. When the job ends, its jid is sent to `ended`. By then its outcome is in the
+    /// outbox, unless a crash lost it.
+    ///
+    /// Fails if the job could not be started.
     fn start(&self, work: Work, context: Context, ended: UnboundedSender<JobId>) -> io::Result<()>;
 
-    /// Whether a job that an earlier agent started still runs. After a `false` it runs nowhere and
-    /// never will.
+    /// Returns whether a job is still running, even if an earlier agent process started it. After a
+    /// result of `false`, the job is not running and never will.
+    ///
+    /// Fails if the job's status cannot be determined.
     fn is_living(&self, jid: JobId) -> io::Result<bool>;
 
-    /// Kills what a job that lives no more and has no outcome left running, and tells how many
-    /// processes that were. It is asked again until there are none; only then the job is reported
-    /// as interrupted. A job that is a task of this process leaves nothing.
+    /// Kills the processes left behind by a job that died without an outcome, and returns how many
+    /// it found.
+    ///
+    /// The agent repeats this call until it returns 0, and only then reports the job as
+    /// interrupted. A job that runs as a task of this process leaves nothing behind.
+    ///
+    /// Fails if the processes cannot be looked up.
     fn end_remains(&self, jid: JobId) -> io::Result<usize> {
         let _ = jid;
         Ok(0)
     }
 
-    /// The state that a running job has come to, if it runs states.
+    /// Returns a description of the Salt state that a running job is currently applying, or `None`
+    /// if the job does not run states.
     fn progress(&self, jid: JobId) -> Option<String> {
         let _ = jid;
         None
     }
 
-    /// What is known about a job that was started.
+    /// Returns the description of a started job, or `None` if the executor has no record of it.
     fn started(&self, jid: JobId) -> Option<Work>;
 
-    /// Ends a running job with its processes; `false` if it does not run. It returns as failed.
+    /// Kills a running job and its processes. The job's outcome is then a failure. Returns `false`
+    /// if the job is not running.
+    ///
+    /// Fails if the job cannot be looked up or signalled.
     fn end(&self, jid: JobId) -> io::Result<bool>;
 }
 
-/// Runs jobs as tasks of this process, with whatever clock the runtime has. A crash of the process
-/// takes them.
+/// An executor that runs jobs as tasks of this process, on the async runtime's clock. If the
+/// process crashes, its jobs are lost.
 pub struct InProcess {
     disk: Arc<dyn Disk>,
     outbox: PathBuf,
@@ -145,12 +161,13 @@ pub struct InProcess {
 }
 
 impl InProcess {
-    /// Writes outcomes to the outbox directory `outbox` on `disk`; `facts` are the host's.
+    /// Creates an executor that writes outcomes to the directory `outbox` on `disk`, and reports
+    /// `facts` as the host's built-in grains.
     pub fn new(disk: Arc<dyn Disk>, outbox: PathBuf, facts: Map) -> Self {
         Self { disk, outbox, facts, jobs: Arc::default(), tasks: TaskTracker::new() }
     }
 
-    /// As [`Executor::start`], for a job whose outcome `run` gives.
+    /// Starts a job like [`Executor::start`], but gets the job's outcome from the future `run`.
     pub fn start_with(
         &self,
         work: Work,
@@ -177,7 +194,7 @@ impl InProcess {
 
             jobs.lock().remove(&jid);
 
-            // An agent that is gone finds the outcome in the outbox.
+            // If the agent has exited, the next agent finds the outcome in the outbox.
             let _ = ended.send(jid);
         });
     }
@@ -210,8 +227,8 @@ impl Executor for InProcess {
     }
 }
 
-/// The outcome of a job that was ended from outside. `processes` says what became of those, if it
-/// had any.
+/// Returns the outcome of a job that `saltutil.kill_job` has killed. `processes` is a sentence
+/// about the job's child processes, or empty if it had none.
 pub fn killed(function: &str, processes: &str) -> Outcome {
     let text =
         format!("{function} was ended by saltutil.kill_job. {processes}").trim_end().to_owned();

@@ -1,76 +1,85 @@
-//! Whether the master list that this minion holds is known to be the newest one. Pure: time comes
-//! in.
+//! Tracks whether the minion's master list is proven to be the newest one. This module does no I/O
+//! and takes the time as an argument.
 //!
-//! A minion that was off does not know which masters were removed meanwhile, and a removed master
-//! still has its certificate and a master list that lists it. So a starting minion asks which
-//! master list is the newest, and does not trust an older one. A majority of the masters signs the
-//! answer ([`saltern_wire::freshness`]), so any master may relay it.
+//! A minion that was offline has missed any removal of masters. A removed master still has its
+//! certificate, and an old master list that includes it. So a starting minion sends a nonce to
+//! request the version of the newest master list, and does not trust an older list. A majority of
+//! the masters backs the signed response ([`saltern_wire::freshness`]), so any master may relay it.
 
 use saltern_wire::crypto::PublicKey;
 use saltern_wire::freshness::{FreshnessError, FreshnessProof, Newest, Nonce};
 use std::time::Duration;
 
-/// An answer counts at least so long, whatever `auth_max_stale_seconds` says: there has to be time
-/// to ask again several times.
+/// The minimum time for which a freshness proof is valid, even if `auth_max_stale_seconds` is
+/// lower. It leaves time for several attempts to renew the proof.
 const COUNTS_FOR_MIN: Duration = Duration::from_secs(300);
 
-/// How often the minion asks within the time that an answer counts, so that a majority may be away
-/// for most of it.
+/// The number of times that the minion renews its freshness proof within one validity period.
+/// Renewing early lets the majority of masters be unavailable for most of the period.
 const RENEWALS: u32 = 4;
 
-/// Pause before an unanswered question is repeated.
+/// The pause before an unanswered request for a freshness proof is repeated.
 const ASK_EVERY: Duration = Duration::from_secs(30);
 
-/// What a majority of the masters said last.
+/// The masters' latest proof of which master list is the newest, and the pending request for the
+/// next proof.
 #[derive(Debug, Default)]
 pub struct Freshness {
-    /// The open question, and when it was drawn.
+    /// The nonce of the pending request, and the time at which it was generated.
     nonce: Option<(Nonce, Duration)>,
+    /// The time at which the pending request was last sent.
     asked: Option<Duration>,
     newest: Option<Answer>,
 }
 
-/// A proof that was verified.
+/// The contents of a verified proof of which master list is the newest.
 #[derive(Debug, Clone, Copy)]
 struct Answer {
     nonce: Nonce,
+    /// The generation and version of the newest master list.
     master_list: (u64, u64),
-    /// Its age counts from the drawing of the nonce: a master may hold a proof back until it has
-    /// been removed.
+    /// The time at which the minion generated the nonce. The proof's age counts from then, not from
+    /// its arrival, because a master could withhold a proof until after its own removal.
     drawn: Duration,
     counts_for: Duration,
 }
 
 impl Freshness {
-    /// What to ask the master of a session that begins, or of one that stands, if it is time to.
-    /// `draw` gives random bytes.
+    /// Returns the nonce to send to the master if it is time to request a freshness proof.
+    ///
+    /// Returns `None` if the last proof is still recent, or if a request was sent a short time ago.
+    /// A session that has just begun (`is_new_session`) repeats the request without waiting.
+    /// `new_nonce` generates a random nonce.
     pub fn question(
         &mut self,
-        begins: bool,
+        is_new_session: bool,
         now: Duration,
-        draw: impl FnOnce() -> Nonce,
+        new_nonce: impl FnOnce() -> Nonce,
     ) -> Option<Nonce> {
-        let is_known = self
+        let has_recent_proof = self
             .newest
-            .is_some_and(|answer| now.saturating_sub(answer.drawn) < answer.counts_for / RENEWALS);
-        let is_asked = self.asked.is_some_and(|at| now.saturating_sub(at) < ASK_EVERY);
-        if is_known || (is_asked && !begins) {
+            .is_some_and(|proof| now.saturating_sub(proof.drawn) < proof.counts_for / RENEWALS);
+        let was_just_requested = self.asked.is_some_and(|at| now.saturating_sub(at) < ASK_EVERY);
+        if has_recent_proof || (was_just_requested && !is_new_session) {
             return None;
         }
 
         self.asked = Some(now);
-        Some(self.nonce.get_or_insert_with(|| (draw(), now)).0)
+        Some(self.nonce.get_or_insert_with(|| (new_nonce(), now)).0)
     }
 
-    /// Takes an answer in.
+    /// Verifies a freshness proof from the masters and records it. Ignores the proof if no request
+    /// is pending or if it repeats the previous proof.
+    ///
+    /// Fails if the proof is not signed by `ca` or does not cover the nonce of the pending request.
     pub fn handle_proof(
         &mut self,
         ca: &PublicKey,
         proof: &FreshnessProof,
     ) -> Result<(), FreshnessError> {
-        // A question may be answered twice: the second proof adds nothing, and is not an error.
+        // A request may be answered twice. The second proof adds nothing, and is not an error.
         let Some((nonce, drawn)) = self.nonce else { return Ok(()) };
-        if self.newest.is_some_and(|answer| proof.verify(ca, &answer.nonce).is_ok()) {
+        if self.newest.is_some_and(|previous| proof.verify(ca, &previous.nonce).is_ok()) {
             return Ok(());
         }
 
@@ -84,11 +93,11 @@ impl Freshness {
         Ok(())
     }
 
-    /// Whether `held`, a master list's generation and version, is known to be the newest, or was
-    /// until lately.
+    /// Returns whether an unexpired proof shows that the master list `held`, given as generation
+    /// and version, is the newest one.
     pub fn is_newest(&self, held: (u64, u64), now: Duration) -> bool {
-        self.newest.is_some_and(|answer| {
-            held >= answer.master_list && now.saturating_sub(answer.drawn) < answer.counts_for
+        self.newest.is_some_and(|proof| {
+            held >= proof.master_list && now.saturating_sub(proof.drawn) < proof.counts_for
         })
     }
 }
@@ -102,6 +111,7 @@ mod tests {
 
     const HOUR: Duration = Duration::from_secs(3600);
 
+    /// Returns a proof, valid for 24 hours, that `master_list` is the newest one.
     fn proof(nonce: Nonce, master_list: (u64, u64), ca: &Identity) -> FreshnessProof {
         proof_for(24 * 3600, nonce, master_list, ca)
     }
@@ -128,6 +138,7 @@ mod tests {
         let mut freshness = Freshness::default();
         assert!(!freshness.is_newest((1, 3), HOUR));
 
+        // A new minion requests a proof, and uses the same nonce until it gets one.
         let nonce = freshness.question(true, HOUR, || [9; 32]).expect("it has just started");
         assert_eq!(freshness.question(false, HOUR, || [8; 32]), None, "it was asked a moment ago");
         assert_eq!(
@@ -136,11 +147,14 @@ mod tests {
             "another master is asked the same"
         );
 
-        let recorded = proof([5; 32], (1, 3), &ca);
-        assert_eq!(freshness.handle_proof(&ca.public_key(), &recorded), Err(FreshnessError::Nonce));
+        // Only a proof for that nonce is accepted.
+        let replayed = proof([5; 32], (1, 3), &ca);
+        assert_eq!(freshness.handle_proof(&ca.public_key(), &replayed), Err(FreshnessError::Nonce));
         freshness.handle_proof(&ca.public_key(), &proof(nonce, (1, 3), &ca)).expect("genuine");
         assert!(freshness.is_newest((1, 3), HOUR) && freshness.is_newest((2, 1), HOUR));
         assert!(!freshness.is_newest((1, 2), HOUR), "it lists a removed master");
+
+        // The proof is renewed after a quarter of its 24 hours, and expires after all of them.
         assert_eq!(freshness.question(true, HOUR * 2, || [7; 32]), None);
         assert_eq!(
             freshness.question(false, HOUR * 8, || [7; 32]),
@@ -153,14 +167,15 @@ mod tests {
     #[test]
     fn a_proof_counts_from_the_drawing_of_its_nonce_for_as_long_as_the_majority_says() {
         let ca = Identity::from_seed([1; 32]);
-        for (setting, counts_for) in [(3600, HOUR), (72 * 3600, HOUR * 72), (0, COUNTS_FOR_MIN)] {
+        for (setting, valid_for) in [(3600, HOUR), (72 * 3600, HOUR * 72), (0, COUNTS_FOR_MIN)] {
             let mut freshness = Freshness::default();
-            let end = HOUR + counts_for;
+            let expiry = HOUR + valid_for;
             let nonce = freshness.question(true, HOUR, || [9; 32]).expect("it has just started");
             let held_back = proof_for(setting, nonce, (1, 3), &ca);
-            let late = end - Duration::from_secs(1);
+            let late = expiry - Duration::from_secs(1);
             assert_eq!(freshness.question(true, late, || [8; 32]), Some(nonce));
 
+            // The proof arrives one second before it expires.
             freshness.handle_proof(&ca.public_key(), &held_back).expect("genuine");
             assert_eq!(
                 freshness.question(false, late, || [8; 32]),
@@ -170,7 +185,7 @@ mod tests {
 
             freshness.handle_proof(&ca.public_key(), &held_back).expect("a repetition");
             assert!(
-                freshness.is_newest((1, 3), late) && !freshness.is_newest((1, 3), end),
+                freshness.is_newest((1, 3), late) && !freshness.is_newest((1, 3), expiry),
                 "{setting}"
             );
         }

@@ -1,5 +1,5 @@
-//! Fuzz targets: arbitrary contents of a minion's data directory, and arbitrary orders of the
-//! events that it decides on.
+//! Fuzz targets for the minion. They feed it arbitrary contents of its data directory, and
+//! arbitrary sequences of events.
 
 use crate::delivery::{Delivery, Loaded, Settled, Source};
 use crate::dir::{Born, Directory, KeptMasterList, ReportedFacts};
@@ -38,6 +38,7 @@ fn fuzz_journal() {
         Entry::Refused { jid: jid(3), expires: testing::time(9), reason: "full".into() },
     ];
 
+    // Save a journal with one to four records as seed inputs.
     let disk = Arc::new(MemoryDisk::default());
     let (mut journal, mut ledger, _) = Journal::open(disk.clone(), path.into()).expect("opens");
     for (count, entry) in entries.iter().enumerate() {
@@ -47,22 +48,25 @@ fn fuzz_journal() {
         saltern_wire::keep!("journal", &format!("records-{count}"), bytes);
     }
 
+    // Any bytes must open as a journal, and rewriting it must give an intact journal with the same
+    // contents.
     saltern_wire::fuzz!("journal", |bytes: &[u8]| {
         let disk = Arc::new(MemoryDisk::default());
         disk.replace(path, bytes).expect("written");
         let (mut journal, ledger, health) =
             Journal::open(disk.clone(), path.into()).expect("opens");
-        let kept = disk.read(&path.with_extension("damaged"), 1 << 20).expect("read");
+        let damaged_copy = disk.read(&path.with_extension("damaged"), 1 << 20).expect("read");
         assert_eq!(
-            kept.is_some(),
+            damaged_copy.is_some(),
             health == Health::Damaged,
             "damaged bytes are kept, others are not"
         );
         assert!(health != Health::Damaged || ledger.is_lost(), "what is lost is said");
+
         journal.rewrite(&ledger).expect("written");
-        let (_, again, health_again) = Journal::open(disk, path.into()).expect("opens");
+        let (_, reopened, reopened_health) = Journal::open(disk, path.into()).expect("opens");
         assert_eq!(
-            (again, health_again),
+            (reopened, reopened_health),
             (ledger, Health::Whole),
             "what was read is written and read again"
         );
@@ -83,6 +87,8 @@ fn fuzz_outbox_file() {
         );
     }
 
+    // Any file must load as a valid outcome. A damaged file is set aside unchanged, and the job is
+    // reported as interrupted.
     saltern_wire::fuzz!("outbox_file", |bytes: &[u8]| {
         let disk = Arc::new(MemoryDisk::default());
         disk.replace(&path, bytes).expect("written");
@@ -103,7 +109,8 @@ fn finished() -> Outcome {
     Outcome { kind: OutcomeKind::Finished, success: true, retcode: 0, value, duration_ms: 12 }
 }
 
-/// A record of the data directory: what decodes is encoded to something that decodes to the same.
+/// Returns whether `bytes` decode as a `T`. If they do, asserts that the value survives another
+/// round of encoding and decoding.
 fn is_record<T: Encoded + PartialEq + std::fmt::Debug>(bytes: &[u8]) -> bool {
     let Ok(record) = decode::<T>(bytes) else { return false };
     let again: T = decode(&encode(&record)).expect("what was encoded decodes");
@@ -113,6 +120,7 @@ fn is_record<T: Encoded + PartialEq + std::fmt::Debug>(bytes: &[u8]) -> bool {
 
 #[test]
 fn fuzz_dir_files() {
+    // Save one valid example of each file in the data directory as a seed input.
     let work = Work {
         jid: jid(1),
         minion: MinionId::new("web-1").expect("an id"),
@@ -141,53 +149,59 @@ fn fuzz_dir_files() {
     saltern_wire::keep!("dir_files", "started", encode(&work));
     saltern_wire::keep!("dir_files", "directory", encode(&master_list));
 
+    // Read the same arbitrary bytes as each kind of file. No reader may panic.
     saltern_wire::fuzz!("dir_files", |bytes: &[u8]| {
         let disk = Arc::new(MemoryDisk::default());
         for name in ["born", "facts", "directory", "grains"] {
             disk.replace(&Path::new("/data").join(name), bytes).expect("written");
         }
         let dir = Directory::at(disk, "/data");
-        let kept = dir.master_list();
-        let is_known = [
+        let stored = dir.master_list();
+        let decodes_as = [
             is_record::<Born>(bytes),
             is_record::<ReportedFacts>(bytes),
             is_record::<MineFile>(bytes),
             is_record::<Work>(bytes),
-            kept.is_ok(),
+            stored.is_ok(),
         ];
-        // A master list is believed under the pin only, whatever stands in the file.
-        if let Ok(Some(kept)) = kept {
+
+        // Whatever the file contains, a master list is trusted only if the pinned CA signed it.
+        if let Ok(Some(stored)) = stored {
             let mut trust = Trust::new(testing::ca().public_key().fingerprint());
-            if trust.handle_master_list(kept.ca, &kept.master_list).is_ok() {
+            if trust.handle_master_list(stored.ca, &stored.master_list).is_ok() {
                 assert_eq!(trust.generation(), 3, "only what was signed is obeyed");
             }
         }
+
         let _ = (dir.grains(), dir.reported_facts());
-        is_known.contains(&true)
+        decodes_as.contains(&true)
     });
 }
 
-/// How many jobs a script knows.
+/// The number of distinct valid jobs that a fuzz input can refer to.
 const JOBS: usize = 6;
 
-/// One minion's decisions, its journal as it would be after a crash, and how often each job
-/// started.
+/// A model of one minion: its decision logic, its journal as a crash would leave it, and how often
+/// each job has started and finished.
 struct Scene {
     rules: Rules,
     delivery: Delivery,
+    /// The journal entries that would survive a crash.
     disk: Vec<Entry>,
     running: [bool; JOBS],
     starts: [u32; JOBS],
     outcomes: [u32; JOBS],
 }
 
-/// Every offer that a script may make, signed once: jobs by two masters, forged, of an old
-/// generation, for others, and pure.
+/// All job offers that a fuzz input can choose from, signed in advance. Each offer is paired with
+/// its job's number, or with `JOBS` if the job must never be started by the executor.
 struct Offers(Vec<(usize, Offer)>);
 
 impl Offers {
     fn new() -> Self {
         let mut all = Vec::new();
+
+        // Each valid job can be offered by either of two masters.
         for number in 0..JOBS {
             for master in [1, 2] {
                 let mut job = testing::job(number as u64, "cmd.run");
@@ -196,6 +210,8 @@ impl Offers {
             }
         }
 
+        // Add a job for another minion, a job from an old cluster generation, and a job without
+        // side effects.
         let mut other = testing::job(7, "cmd.run");
         other.targets = roaring::RoaringBitmap::from_iter([6]);
         let mut old = testing::job(8, "cmd.run");
@@ -205,6 +221,7 @@ impl Offers {
             all.push((JOBS, testing::offer(job, &testing::master(1))));
         }
 
+        // Add a job with a forged signature.
         all.push((JOBS, testing::offer(&testing::job(0, "cmd.run"), &testing::master(99))));
         Self(all)
     }
@@ -225,26 +242,31 @@ impl Scene {
         }
     }
 
+    /// Returns the number of the valid job `jid`, or `None` for any other job.
     fn number(jid: JobId) -> Option<usize> {
         (0..JOBS).find(|number| self::jid(*number as u64) == jid)
     }
 
-    /// Carries out what was decided, as the agent does. `writable`: whether the journal takes it;
-    /// `kept`: whether the bytes of a write that failed are there after a crash all the same.
-    fn perform(&mut self, actions: Vec<Action>, writable: bool, kept: bool) {
+    /// Carries out `actions` as the agent would.
+    ///
+    /// If `writable` is false, writes to the journal fail. If `failed_write_persists` is set too,
+    /// the entries of a failed write still reach the disk.
+    fn perform(&mut self, actions: Vec<Action>, writable: bool, failed_write_persists: bool) {
         for action in actions {
             match action {
                 Action::Journal(entries) if writable => {
-                    // A write after one that failed writes everything anew.
+                    // After a failed write, the real journal rewrites the whole file, so model
+                    // every write that way.
                     let _ = entries;
                     self.disk = self.rules.ledger().entries();
                 }
                 Action::Journal(entries) => {
-                    let answers = self.rules.handle_unwritable(&entries, "full");
-                    if kept {
+                    let refusals = self.rules.handle_unwritable(&entries, "full");
+                    if failed_write_persists {
                         self.disk.extend(entries);
                     }
-                    return self.perform(answers, false, false);
+                    self.perform(refusals, false, false);
+                    return;
                 }
                 Action::Start(job) => {
                     let number =
@@ -268,7 +290,8 @@ impl Scene {
         }
     }
 
-    /// The next life: what runs under supervisors goes on, everything in memory is gone.
+    /// Simulates a restart of the agent. Running jobs continue, and everything in memory is rebuilt
+    /// from the journal.
     fn restart(&mut self) {
         let mut ledger = Ledger::default();
         self.disk.iter().for_each(|entry| ledger.apply(entry));
@@ -276,6 +299,7 @@ impl Scene {
         self.delivery = Delivery::default();
     }
 
+    /// Lets job `number` finish, if it is running, and queues its outcome.
     fn finish(&mut self, number: usize) {
         if std::mem::take(&mut self.running[number]) {
             self.outcomes[number] += 1;
@@ -283,7 +307,7 @@ impl Scene {
         }
     }
 
-    /// A master commits what waits.
+    /// Simulates a master that commits all queued outcomes.
     fn commit(&mut self) {
         let load = |jid, _| {
             let parts = saltern_wire::job::ReturnPart::split(jid, &interrupted("cmd.run"));
@@ -304,39 +328,53 @@ impl Scene {
         }
     }
 
-    /// One step, as two bytes say.
-    fn step(&mut self, offers: &Offers, what: u8, which: u8) {
-        let full = Room { refuse: Some("the outbox is full".into()) };
-        let (_, offer) = &offers.0[usize::from(which) % offers.0.len()];
-        match what % 12 {
+    /// Simulates one event. The fuzz byte `event` selects the kind of event, and `operand` selects
+    /// its offer, job or other parameter.
+    fn step(&mut self, offers: &Offers, event: u8, operand: u8) {
+        let full_outbox = Room { refuse: Some("the outbox is full".into()) };
+        let (_, offer) = &offers.0[usize::from(operand) % offers.0.len()];
+        match event % 12 {
+            // A job is offered.
             0..=2 => {
                 let actions = self.rules.handle_offer(offer, &Room::default());
                 self.perform(actions, true, false);
             }
+
+            // A job is offered while the outbox is full.
             3 => {
-                let actions = self.rules.handle_offer(offer, &full);
+                let actions = self.rules.handle_offer(offer, &full_outbox);
                 self.perform(actions, true, false);
             }
+
+            // A job is offered while the journal cannot be written.
             4 => {
                 let actions = self.rules.handle_offer(offer, &Room::default());
-                self.perform(actions, false, which.is_multiple_of(2));
+                self.perform(actions, false, operand.is_multiple_of(2));
             }
-            5 => self.finish(usize::from(which) % JOBS),
+            5 => self.finish(usize::from(operand) % JOBS),
             6 => self.commit(),
             7 => self.restart(),
+            // Time passes, so old jobs may be forgotten.
             8 => {
-                let actions = self.rules.handle_time(testing::time(u64::from(which) * 2_000));
+                let actions = self.rules.handle_time(testing::time(u64::from(operand) * 2_000));
                 self.perform(actions, true, false);
                 self.disk = self.rules.ledger().entries();
             }
+
+            // A new master list arrives, with or without master 1.
             9 => {
-                let masters: &[u64] = if which.is_multiple_of(2) { &[1, 2] } else { &[2] };
-                let signed = testing::master_list(3, u64::from(which), masters);
-                let taken =
+                let masters: &[u64] = if operand.is_multiple_of(2) { &[1, 2] } else { &[2] };
+                let signed = testing::master_list(3, u64::from(operand), masters);
+                let result =
                     self.rules.trust.handle_master_list(testing::ca().public_key(), &signed);
-                taken.expect("it is signed by the pinned CA");
+                result.expect("it is signed by the pinned CA");
             }
-            10 => self.rules.handle_ordinal((!which.is_multiple_of(4)).then_some(testing::ORDINAL)),
+
+            // The minion's key is accepted or withdrawn.
+            10 => {
+                self.rules.handle_ordinal((!operand.is_multiple_of(4)).then_some(testing::ORDINAL))
+            }
+            // The journal is lost, and the agent restarts.
             _ => {
                 let entries = self.rules.handle_journal_lost();
                 self.disk.extend(entries);
@@ -354,19 +392,22 @@ fn fuzz_agent_rules() {
     saltern_wire::keep!("agent_rules", "lost", [0, 0, 11, 0, 0, 0, 8, 9, 0, 0, 9, 3, 0, 4]);
 
     saltern_wire::fuzz!("agent_rules", |bytes: &[u8]| {
-        let mut scene = Scene::new();
-        // Longer tests are the same steps again; each costs a signature.
+        let mut minion = Scene::new();
+        // Limit the run to 24 steps. More steps would repeat the same cases, and each step costs a
+        // signature check.
         for step in bytes.chunks_exact(2).take(24) {
-            scene.step(&offers, step[0], step[1]);
+            minion.step(&offers, step[0], step[1]);
         }
+
+        // No job starts twice, and no job has an outcome without having started.
         assert!(
-            scene.starts.iter().all(|starts| *starts <= 1),
+            minion.starts.iter().all(|starts| *starts <= 1),
             "started more than once: {:?}",
-            scene.starts
+            minion.starts
         );
         assert!(
-            scene.outcomes.iter().zip(scene.starts).all(|(outcomes, starts)| *outcomes <= starts)
+            minion.outcomes.iter().zip(minion.starts).all(|(outcomes, starts)| *outcomes <= starts)
         );
-        scene.starts.contains(&1)
+        minion.starts.contains(&1)
     });
 }

@@ -1,18 +1,21 @@
-//! The journal: the file that remembers which jobs were taken, so that none starts twice.
+//! The journal: the file that records which jobs the minion has accepted, so that no job starts
+//! twice.
 //!
-//! ```text
-//!   record = magic "SJ" · length u32 · first 8 bytes of BLAKE3(body) · body          appended, then fdatasync
-//! ```
+//! Records are appended and then synced with `fdatasync`. Each record consists of the magic bytes
+//! `SJ`, the body's length as a `u32`, the first 8 bytes of the body's BLAKE3 hash, and the body.
 //!
-//! **Invariants.** [`Journal::append`] returns after the bytes are on disk; a job starts only after
-//! that. A record that was torn by a crash at the end of the file was never reported as written,
-//! and is cut off. Damage anywhere else means that jids may be missing: every record that can still
-//! be read is kept, [`Entry::Lost`] is written beside them, the damaged bytes are kept as
-//! `journal.damaged` for people, and [`Health::Damaged`] tells the agent to take a new incarnation
-//! and to refuse whatever was opened before. An end that no torn write leaves, such as a whole
-//! record with a wrong checksum, is damage too.
+//! **Invariants.** [`Journal::append`] returns only when the bytes are on disk, and a job starts
+//! only after that. So if a crash tears the last record, that record was never acknowledged, and it
+//! is simply cut off.
 //!
-//! After a failed write the file's contents are unknown: the whole file is written anew before
+//! Any other damage means that jids may be missing. This includes an end of the file that a torn
+//! write cannot explain, such as a complete record with a wrong checksum. In that case, all
+//! readable records are retained, [`Entry::Lost`] is added, and the damaged file is saved as
+//! `journal.damaged` for an operator. [`JournalHealth::Damaged`] then makes the agent choose a new
+//! incarnation and refuse all jobs that were opened earlier.
+//!
+//! After a failed write, the file's contents are unknown, so the next write replaces the whole
+//! file.
 //! anything else is.
 
 use crate::ledger::{Entry, Ledger};
@@ -24,21 +27,23 @@ use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// Largest journal that is read, in bytes: several times [`crate::ledger::JOBS_MAX`] records of
-/// ordinary size.
+/// The maximum size of a journal file that the minion reads, in bytes. It is several times the size
+/// of [`crate::ledger::JOBS_MAX`] ordinary records.
 const FILE_BYTES_MAX: u64 = 256 * 1024 * 1024;
 
-/// Largest record, in bytes. A function's name and a reason fit many times.
+/// The maximum size of a record's body, in bytes. This is far more than a function name or a reason
+/// for refusal needs.
 const RECORD_BYTES_MAX: usize = 64 * 1024;
 
-/// The file is written anew when it has more than twice the records that it needs, and more than
-/// this.
+/// The number of records up to which the journal is never compacted. A longer journal is compacted
+/// when it has more than four records for each remembered job.
 const RECORDS_BEFORE_COMPACTION: usize = 1_000;
 
 const MAGIC: [u8; 2] = *b"SJ";
+/// The size of a record's header: the magic bytes, the body's length and the checksum.
 const HEADER_BYTES: usize = 2 + 4 + 8;
 
-/// One record.
+/// The body of one record in the journal file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct Record(Entry);
 
@@ -46,82 +51,98 @@ impl Encoded for Record {
     const KIND: u8 = 203;
 }
 
-/// Why the journal cannot be written or read.
+/// An I/O error from reading or writing the journal.
 #[derive(Debug, thiserror::Error)]
 #[error("{source}")]
 pub struct JournalError {
-    /// The file.
+    /// The path of the file that could not be read or written.
     pub path: PathBuf,
-    /// What the system said.
+    /// The error from the operating system.
     pub source: std::io::Error,
 }
 
-/// What was found on opening.
+/// The condition of the journal file when it was opened.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Health {
-    /// There is no file yet.
+    /// The journal file did not exist yet.
     New,
-    /// All records are there; a torn end, if any, was never acknowledged.
+    /// All acknowledged records are present. The file may have ended in a torn record, which was
+    /// never acknowledged.
     Whole,
-    /// Records are missing.
+    /// The file is corrupt, and acknowledged records may be missing.
     Damaged,
 }
 
-/// The journal of one minion.
+/// The append-only file that records which jobs a minion has accepted, so that none starts twice.
 pub struct Journal {
     disk: Arc<dyn Disk>,
     path: PathBuf,
-    /// Records in the file.
+    /// The number of records in the file.
     records: usize,
-    /// The file may not hold what it should: write it anew first.
+    /// Whether a write has failed and left the file's contents unknown, so that the next write must
+    /// replace the whole file.
     suspect: bool,
 }
 
 impl Journal {
-    /// Reads the journal, and writes it anew without what was torn or damaged.
+    /// Opens the journal at `path`, and returns it with its contents and its condition. Creates the
+    /// file if it is missing, and rewrites it without any torn or damaged records.
+    ///
+    /// Fails if the file cannot be read or written, or if a copy of a damaged file cannot be saved.
     pub fn open(
         disk: Arc<dyn Disk>,
         path: PathBuf,
     ) -> Result<(Self, Ledger, Health), JournalError> {
         let failed = |source| JournalError { path: path.clone(), source };
         let mut ledger = Ledger::default();
-        let (health, records) = match disk.read(&path, FILE_BYTES_MAX).map_err(failed)? {
-            None => (Health::New, 0),
-            Some(bytes) => {
-                let read = scan(&bytes);
-                read.entries.iter().for_each(|entry| ledger.apply(entry));
-                let health = if read.damaged { Health::Damaged } else { Health::Whole };
-                if read.damaged {
-                    ledger.apply(&Entry::Lost);
-                }
-                if read.damaged {
-                    let aside = path.with_extension("damaged");
-                    let kept = disk.replace(&aside, &bytes);
-                    kept.map_err(|source| JournalError { path: aside, source })?;
-                }
-                (health, if read.clean { read.entries.len() } else { usize::MAX })
+        let mut health = Health::New;
+        let mut records = 0;
+        let mut must_rewrite = true;
+
+        if let Some(bytes) = disk.read(&path, FILE_BYTES_MAX).map_err(failed)? {
+            // Replay every readable record.
+            let scanned = scan(&bytes);
+            for entry in &scanned.entries {
+                ledger.apply(entry);
             }
-        };
+            records = scanned.entries.len();
+            must_rewrite = !scanned.clean;
+            health = if scanned.damaged { Health::Damaged } else { Health::Whole };
+
+            // Record that jobs may be missing, and save the damaged file for an operator.
+            if scanned.damaged {
+                ledger.apply(&Entry::Lost);
+                let copy_path = path.with_extension("damaged");
+                let saved = disk.replace(&copy_path, &bytes);
+                saved.map_err(|source| JournalError { path: copy_path, source })?;
+            }
+        }
 
         let mut journal = Self { disk, path, records, suspect: false };
-        if records == usize::MAX || health == Health::New {
+        if must_rewrite {
             journal.rewrite(&ledger)?;
         }
 
         Ok((journal, ledger, health))
     }
 
-    /// Writes `entries`, which `ledger` holds already, and returns when they are on disk.
+    /// Appends `entries` to the journal, and returns when they are on disk. The entries must
+    /// already have been applied to `ledger`, which is used if the whole file has to be rewritten.
+    ///
+    /// Fails if the write fails. The entries may or may not be on disk in that case.
     pub fn append(&mut self, entries: &[Entry], ledger: &Ledger) -> Result<(), JournalError> {
         fault_point!("journal.append.before", cause => {
             self.suspect = true;
-            return Err(JournalError { path: self.path.clone(), source: std::io::Error::other(cause) });
+            let source = std::io::Error::other(cause);
+            return Err(JournalError { path: self.path.clone(), source });
         });
         self.write(entries, ledger)?;
         fault_point!("journal.append.after");
         Ok(())
     }
 
+    /// Appends `entries` and compacts the file if it has grown too long. After an earlier failed
+    /// write, rewrites the whole file from `ledger` instead.
     fn write(&mut self, entries: &[Entry], ledger: &Ledger) -> Result<(), JournalError> {
         if self.suspect {
             return self.rewrite(ledger);
@@ -136,8 +157,8 @@ impl Journal {
         self.suspect = false;
         self.records += entries.len();
 
-        // Both the long file and the short one hold the entries now. Want of room for the short one
-        // must not stop the job that makes room.
+        // The entries are on disk whether or not compaction succeeds, so do not return its error. A
+        // full disk must not prevent a job that may free up space.
         if self.is_long(ledger)
             && let Err(error) = self.rewrite(ledger)
         {
@@ -148,7 +169,9 @@ impl Journal {
         Ok(())
     }
 
-    /// Writes the shortest file with the contents of `ledger`.
+    /// Replaces the journal file with the shortest one that has the contents of `ledger`.
+    ///
+    /// Fails if the file cannot be written.
     pub fn rewrite(&mut self, ledger: &Ledger) -> Result<(), JournalError> {
         let entries = ledger.entries();
         let mut bytes = Vec::new();
@@ -167,6 +190,7 @@ impl Journal {
     }
 }
 
+/// Appends `entry` to `out` as a record with its header.
 fn put(out: &mut Vec<u8>, entry: &Entry) {
     let body = encode(&Record(entry.clone()));
     out.extend_from_slice(&MAGIC);
@@ -175,58 +199,64 @@ fn put(out: &mut Vec<u8>, entry: &Entry) {
     out.extend_from_slice(&body);
 }
 
-/// What a file holds.
+/// The result of parsing a journal file.
 struct Scan {
     entries: Vec<Entry>,
-    /// Nothing but good records.
+    /// Whether the file consists of valid records only.
     clean: bool,
-    /// There are bad bytes that no torn write leaves.
+    /// Whether the file has invalid bytes that a torn final write cannot explain.
     damaged: bool,
 }
 
-/// Reads every good record, looking for the next one behind bad bytes.
+/// Parses all valid records in a journal file. After invalid bytes, searches for the next valid
+/// record.
 fn scan(bytes: &[u8]) -> Scan {
-    let mut read = Scan { entries: Vec::new(), clean: true, damaged: false };
-    let mut at = 0;
-    let mut good_until = 0;
-    while at < bytes.len() {
-        match record_at(&bytes[at..]) {
+    let mut result = Scan { entries: Vec::new(), clean: true, damaged: false };
+    let mut offset = 0;
+    let mut valid_until = 0;
+    while offset < bytes.len() {
+        match record_at(&bytes[offset..]) {
             Some((entry, len)) => {
-                read.damaged |= !read.clean;
-                read.entries.push(entry);
-                at += len;
-                good_until = at;
+                // Invalid bytes before a valid record cannot be a torn final write.
+                result.damaged |= !result.clean;
+                result.entries.push(entry);
+                offset += len;
+                valid_until = offset;
             }
             None => {
-                read.clean = false;
-                at += 1;
+                result.clean = false;
+                offset += 1;
             }
         }
     }
 
-    read.damaged |= !is_torn(&bytes[good_until..]);
-    read
+    result.damaged |= !is_torn(&bytes[valid_until..]);
+    result
 }
 
-/// Whether an append that a crash stopped leaves these bytes behind the last good record: none, the
-/// beginning of one record, or room that was allotted and never filled. Anything else was written
-/// and acknowledged, and rotted.
-fn is_torn(end: &[u8]) -> bool {
-    if end.iter().all(|byte| *byte == 0) {
+/// Returns whether `tail`, the bytes after the last valid record, could be the result of an append
+/// that a crash interrupted.
+///
+/// That is the case if the tail is empty, is the beginning of one record, or is all zeros (space
+/// that was allocated but never written). Anything else was once written and acknowledged, and has
+/// since been corrupted.
+fn is_torn(tail: &[u8]) -> bool {
+    if tail.iter().all(|byte| *byte == 0) {
         return true;
     }
-    if !end.starts_with(&MAGIC[..end.len().min(MAGIC.len())]) {
+    if !tail.starts_with(&MAGIC[..tail.len().min(MAGIC.len())]) {
         return false;
     }
-    let Some(header) = end.get(..HEADER_BYTES) else { return true };
-    let body = &end[HEADER_BYTES..];
+    let Some(header) = tail.get(..HEADER_BYTES) else { return true };
+    let body = &tail[HEADER_BYTES..];
     let len = header[2..6].iter().rev().fold(0_usize, |len, byte| (len << 8) | usize::from(*byte));
 
-    // A body that fits its checksum is whole, whatever the length says.
+    // A body that matches its checksum is complete, so it is the length field that is corrupt.
     len <= RECORD_BYTES_MAX && body.len() < len && blake3::hash(body).as_bytes()[..8] != header[6..]
 }
 
-/// The record at the start of `bytes` and its length.
+/// Parses the record at the start of `bytes`. Returns its entry and its total length in bytes, or
+/// `None` if there is no valid record.
 fn record_at(bytes: &[u8]) -> Option<(Entry, usize)> {
     let header = bytes.get(..HEADER_BYTES)?;
     if header[..2] != MAGIC {
@@ -261,6 +291,7 @@ mod tests {
         Entry::Accepted { jid: jid(number), opened, expires: opened, function: "cmd.run".into() }
     }
 
+    /// Opens the journal and appends an `Accepted` entry for each job in `numbers`.
     fn write(disk: &Arc<MemoryDisk>, numbers: std::ops::Range<u64>) {
         let (mut journal, mut ledger, _) = Journal::open(disk.clone(), "/j".into()).expect("opens");
         for number in numbers {
@@ -283,12 +314,12 @@ mod tests {
     fn a_crash_at_any_byte_loses_the_torn_record_only() {
         let disk = Arc::new(MemoryDisk::default());
         write(&disk, 0..3);
-        let whole = disk.read(Path::new("/j"), 1 << 20).expect("read").expect("there");
+        let three_records = disk.read(Path::new("/j"), 1 << 20).expect("read").expect("there");
         write(&disk, 3..4);
 
-        let longer = disk.read(Path::new("/j"), 1 << 20).expect("read").expect("there");
-        for cut in whole.len()..longer.len() {
-            disk.replace(Path::new("/j"), &longer[..cut]).expect("written");
+        let four_records = disk.read(Path::new("/j"), 1 << 20).expect("read").expect("there");
+        for cut in three_records.len()..four_records.len() {
+            disk.replace(Path::new("/j"), &four_records[..cut]).expect("written");
             let (_, ledger, health) = Journal::open(disk.clone(), "/j".into()).expect("opens");
             assert_eq!((ledger.len(), health), (3, Health::Whole), "cut at {cut}");
             write(&disk, 7..8);
@@ -302,9 +333,9 @@ mod tests {
         let disk = Arc::new(MemoryDisk::default());
         write(&disk, 0..5);
         let bytes = disk.read(Path::new("/j"), 1 << 20).expect("read").expect("there");
-        let mut bent = bytes.clone();
-        bent[bytes.len() / 2] ^= 0x40;
-        disk.replace(Path::new("/j"), &bent).expect("written");
+        let mut corrupted = bytes.clone();
+        corrupted[bytes.len() / 2] ^= 0x40;
+        disk.replace(Path::new("/j"), &corrupted).expect("written");
         let (_, ledger, health) = Journal::open(disk.clone(), "/j".into()).expect("opens");
         assert_eq!((ledger.len(), health), (4, Health::Damaged));
 
@@ -323,9 +354,9 @@ mod tests {
 
         let bytes = disk.read(Path::new("/j"), 1 << 20).expect("read").expect("there");
         for bit in 0..bytes.len() * 8 {
-            let mut bent = bytes.clone();
-            bent[bit / 8] ^= 1 << (bit % 8);
-            disk.replace(Path::new("/j"), &bent).expect("written");
+            let mut corrupted = bytes.clone();
+            corrupted[bit / 8] ^= 1 << (bit % 8);
+            disk.replace(Path::new("/j"), &corrupted).expect("written");
             let (_, ledger, health) = Journal::open(disk.clone(), "/j".into()).expect("opens");
             assert_eq!(
                 (health, ledger.is_lost()),
@@ -336,7 +367,7 @@ mod tests {
 
             assert_eq!(
                 disk.read(Path::new("/j.damaged"), 1 << 20).expect("read"),
-                Some(bent),
+                Some(corrupted),
                 "bit {bit}"
             );
         }

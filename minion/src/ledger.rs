@@ -1,113 +1,123 @@
-//! What a minion knows about the jobs it took: the journal's contents, without its file.
+//! The minion's in-memory record of the jobs that it has accepted or refused. The journal stores
+//! the same contents on disk.
 //!
-//! **Invariants.** A jid that was taken is in [`Ledger::jobs`] until the truth's time says that no
-//! master can offer it any more; from then on [`Ledger::floor`] refuses it. So
-//! `known or below the floor` is the whole question of "may this start?", and no order of offers,
-//! restarts and compactions starts a job twice.
+//! The ledger cannot grow forever, so it forgets old jobs. It then raises its *floor*, a time limit
+//! below which all unknown jobs are refused.
+//!
+//! **Invariants.** An accepted jid stays in the ledger until, by the cluster's logical time, no
+//! master can offer the job any more. From then on, the job is below the floor. So a job may start
+//! exactly if it is neither in the ledger nor below the floor, and no sequence of offers, restarts
+//! and compactions starts a job twice.
 
 use saltern_wire::{JobId, LogicalTime};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// How long after its expiry a jid is remembered, in the truth's time: a master cut off from the
-/// others goes on offering what it knows for `auth_max_stale` (24 h), and its idea of the time may
-/// lag by as much.
+/// The time for which the minion remembers a job after the job has expired, in the cluster's
+/// logical time.
+///
+/// A master that is cut off from the others keeps offering its jobs for `auth_max_stale` (24 h),
+/// and its logical time may lag by the same amount.
 pub const REMEMBER_AFTER_EXPIRY: Duration = Duration::from_secs(24 * 3600);
 
-/// Most jids remembered: about 10 MiB of memory. Beyond it the ones that expire first are forgotten
-/// and the floor rises over them, so that they are refused rather than run again.
+/// The maximum number of jobs that the minion remembers, which takes about 10 MiB of memory.
+///
+/// Above this limit, the finished jobs that expire first are forgotten. The ledger's floor is
+/// raised over them, so that they are refused instead of run again.
 pub const JOBS_MAX: usize = 100_000;
 
-/// One line of the journal.
+/// One record in the minion's journal of jobs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Entry {
-    /// The job was taken; it starts after this is on disk.
+    /// The minion has accepted the job. The job starts only after this entry is on disk.
     Accepted {
-        /// Which job.
+        /// The ID of the job.
         jid: JobId,
-        /// When the cluster took it.
+        /// The cluster time at which the job was created.
         opened: LogicalTime,
-        /// When it can no longer be accepted.
+        /// The cluster time after which minions may no longer accept the job.
         expires: LogicalTime,
-        /// What it runs, for people.
+        /// The name of the job's function, for use in messages.
         function: String,
     },
     /// The minion claims a slot for this batched job. The job does not start before a
     /// [`Entry::Confirmed`].
     Claimed {
-        /// Which job.
+        /// The ID of the job.
         jid: JobId,
-        /// When the cluster took it.
+        /// The cluster time at which the job was created.
         opened: LogicalTime,
-        /// When it can no longer be accepted.
+        /// The cluster time after which minions may no longer accept the job.
         expires: LogicalTime,
-        /// What it runs, for people.
+        /// The name of the job's function, for use in messages.
         function: String,
     },
     /// The cluster confirmed the slot of a claimed job. The job starts after this is on disk.
     Confirmed {
-        /// Which job.
+        /// The ID of the job.
         jid: JobId,
     },
-    /// The job was refused and never starts.
+    /// The minion has refused the job and will never start it.
     Refused {
-        /// Which job.
+        /// The ID of the job.
         jid: JobId,
-        /// When it can no longer be accepted.
+        /// The cluster time after which minions may no longer accept the job.
         expires: LogicalTime,
-        /// What the operator is told.
+        /// The reason for the refusal, which is shown to the operator.
         reason: String,
     },
-    /// The job's outcome is committed, or its slot was denied.
+    /// The masters have committed the job's outcome, or have denied its slot in a batch.
     Settled {
-        /// Which job.
+        /// The ID of the job.
         jid: JobId,
     },
-    /// Records are missing: nothing may start before a later `Floor` says from when on the journal
-    /// is whole again.
+    /// A marker that journal records are missing. No job may start until a later `Floor` entry sets
+    /// the time from which the journal is complete again.
     Lost,
-    /// Jobs that expire at or before `expires`, or were opened at or before `opened`, and are not
-    /// in the journal are too old to know whether they ran.
+    /// A lower time limit for new jobs. A job that is not in the journal is refused if it is at or
+    /// below either of the two times, because the minion can no longer determine whether it already
+    /// ran.
     Floor {
-        /// Refuses what expires no later.
+        /// The latest expiry time at which unknown jobs are refused.
         expires: LogicalTime,
-        /// Refuses what was opened no later.
+        /// The latest creation time at which unknown jobs are refused.
         opened: LogicalTime,
     },
 }
 
-/// Where a job stands on this minion.
+/// The status of a job on this minion.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Known {
-    /// Taken; its outcome is in the outbox, or still to come, or lost with a crash.
+    /// The minion has accepted the job. Its outcome is in the outbox, is still to come, or was lost
+    /// in a crash.
     Accepted {
-        /// When the cluster took it.
+        /// The cluster time at which the job was created.
         opened: LogicalTime,
-        /// When it can no longer be accepted.
+        /// The cluster time after which minions may no longer accept the job.
         expires: LogicalTime,
-        /// What it runs.
+        /// The name of the job's function.
         function: String,
     },
     /// A batched job that has not started, because the cluster has not confirmed its slot yet.
     Claimed {
-        /// When the cluster took it.
+        /// The cluster time at which the job was created.
         opened: LogicalTime,
-        /// When it can no longer be accepted.
+        /// The cluster time after which minions may no longer accept the job.
         expires: LogicalTime,
-        /// What it runs.
+        /// The name of the job's function.
         function: String,
     },
-    /// Refused.
+    /// The minion has refused the job and will never start it.
     Refused {
-        /// When it can no longer be accepted.
+        /// The cluster time after which minions may no longer accept the job.
         expires: LogicalTime,
-        /// Why.
+        /// The reason for the refusal, which is shown to the operator.
         reason: String,
     },
-    /// Over.
+    /// The masters have committed the job's outcome, or have denied its slot in a batch.
     Settled {
-        /// When it could no longer be accepted.
+        /// The cluster time after which minions may no longer accept the job.
         expires: LogicalTime,
     },
 }
@@ -140,17 +150,21 @@ impl Known {
     }
 }
 
-/// The journal's contents.
+/// The minion's in-memory record of the jobs that it has accepted or refused, built from the
+/// entries of its journal.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Ledger {
     jobs: BTreeMap<JobId, Known>,
+    /// The latest expiry time at which unknown jobs are refused.
     floor_expires: LogicalTime,
+    /// The latest creation time at which unknown jobs are refused.
     floor_opened: LogicalTime,
+    /// Whether journal records are missing and no new floor has been set since.
     lost: bool,
 }
 
 impl Ledger {
-    /// Takes in one line of the journal.
+    /// Updates the ledger with one journal entry.
     pub fn apply(&mut self, entry: &Entry) {
         match entry.clone() {
             Entry::Accepted { jid, opened, expires, function } => {
@@ -186,28 +200,31 @@ impl Ledger {
         }
     }
 
-    /// What is known about `jid`.
+    /// Returns the status of job `jid`, or `None` if the minion has never seen it or has forgotten
+    /// it.
     pub fn get(&self, jid: JobId) -> Option<&Known> {
         self.jobs.get(&jid)
     }
 
-    /// Whether records are missing, and from when on the journal is whole again is not known yet.
+    /// Returns whether journal records are missing, and the time from which the journal is complete
+    /// again has not been set yet. No job may start in that case.
     pub fn is_lost(&self) -> bool {
         self.lost
     }
 
-    /// Whether a job that is not known is too old to tell whether it ran.
+    /// Returns whether a job with these creation and expiry times is so old that the ledger may
+    /// have forgotten it. Such a job must be refused, because it may already have run.
     pub fn is_below_floor(&self, opened: LogicalTime, expires: LogicalTime) -> bool {
         expires <= self.floor_expires || opened <= self.floor_opened
     }
 
-    /// Takes back an entry that did not reach the disk.
+    /// Removes job `jid` from the ledger, after writing its entry to the journal has failed.
     pub fn retract(&mut self, jid: JobId) {
         self.jobs.remove(&jid);
     }
 
-    /// Takes back an [`Entry::Confirmed`] that did not reach the disk, so that the job is only
-    /// claimed again.
+    /// Undoes an [`Entry::Confirmed`] that could not be written to the journal, so that the job
+    /// goes back to waiting for its batch slot.
     pub fn retract_confirmation(&mut self, jid: JobId) {
         if let Some(Known::Accepted { opened, expires, function }) = self.jobs.get(&jid).cloned() {
             self.jobs.insert(jid, Known::Claimed { opened, expires, function });
@@ -222,7 +239,8 @@ impl Ledger {
             .map(|(jid, _)| *jid)
     }
 
-    /// Jobs that were taken and are not settled, oldest first, with when the cluster took them.
+    /// Returns the accepted jobs whose outcomes are not committed yet, oldest first. Each item has
+    /// the job's ID, creation time and function name.
     pub fn open_jobs(&self) -> impl Iterator<Item = (JobId, LogicalTime, &str)> {
         self.jobs.iter().filter_map(|(jid, known)| match known {
             Known::Accepted { opened, function, .. } => Some((*jid, *opened, function.as_str())),
@@ -230,40 +248,44 @@ impl Ledger {
         })
     }
 
-    /// How many jids are remembered.
+    /// Returns the number of remembered jobs.
     pub fn len(&self) -> usize {
         self.jobs.len()
     }
 
-    /// Whether none is.
+    /// Returns whether the ledger remembers no jobs.
     pub fn is_empty(&self) -> bool {
         self.jobs.is_empty()
     }
 
-    /// Forgets settled and refused jobs that no master can offer any more at the truth's `time`,
-    /// and the ones that expire first beyond [`JOBS_MAX`]; raises the floor over them. How many
-    /// went.
+    /// Forgets the settled and refused jobs that no master can still offer at the cluster time
+    /// `time`. Returns the number of forgotten jobs.
+    ///
+    /// If more than [`JOBS_MAX`] jobs remain, also forgets the settled and refused jobs that expire
+    /// first. Raises the floor (the time limit below which unknown jobs are refused) so that no
+    /// forgotten job can run again.
     pub fn forget(&mut self, time: LogicalTime) -> usize {
         let before = self.jobs.len();
         let mut floor = self.floor_expires;
-        self.jobs.retain(|_, known| {
-            let gone = !known.is_open() && known.expires().plus(REMEMBER_AFTER_EXPIRY) < time;
-            if gone {
-                floor = floor.max(known.expires());
+        self.jobs.retain(|_, status| {
+            let is_obsolete =
+                !status.is_open() && status.expires().plus(REMEMBER_AFTER_EXPIRY) < time;
+            if is_obsolete {
+                floor = floor.max(status.expires());
             }
-            !gone
+            !is_obsolete
         });
 
         if self.jobs.len() > JOBS_MAX {
             let mut closed: Vec<(LogicalTime, JobId)> = self
                 .jobs
                 .iter()
-                .filter(|(_, known)| !known.is_open())
-                .map(|(jid, known)| (known.expires(), *jid))
+                .filter(|(_, status)| !status.is_open())
+                .map(|(jid, status)| (status.expires(), *jid))
                 .collect();
             closed.sort();
 
-            // A tenth more than necessary, so that this does not happen with every job.
+            // Remove an extra tenth of the limit, so that the next job does not exceed it again.
             for (expires, jid) in
                 closed.into_iter().take(self.jobs.len() - JOBS_MAX + JOBS_MAX / 10)
             {
@@ -276,7 +298,7 @@ impl Ledger {
         before - self.jobs.len()
     }
 
-    /// The shortest journal with these contents.
+    /// Returns the shortest list of journal entries that rebuilds this ledger.
     pub fn entries(&self) -> Vec<Entry> {
         let mut entries =
             vec![Entry::Floor { expires: self.floor_expires, opened: self.floor_opened }];
@@ -284,9 +306,9 @@ impl Ledger {
             entries.push(Entry::Lost);
         }
 
-        for (jid, known) in &self.jobs {
+        for (jid, status) in &self.jobs {
             let jid = *jid;
-            match known.clone() {
+            match status.clone() {
                 Known::Accepted { opened, expires, function } => {
                     entries.push(Entry::Accepted { jid, opened, expires, function });
                 }
@@ -297,6 +319,8 @@ impl Ledger {
                     entries.push(Entry::Refused { jid, expires, reason })
                 }
                 Known::Settled { expires } => {
+                    // A `Settled` entry only updates a known job, so an `Accepted` entry must come
+                    // first. Only its expiry time matters.
                     let opened = LogicalTime::ZERO;
                     let function = String::new();
                     entries.push(Entry::Accepted { jid, opened, expires, function });

@@ -1,25 +1,26 @@
-//! The minion: attaches to any master of a cluster, runs jobs at most once, and delivers their
+//! The minion. It attaches to any master of a cluster, runs each job at most once, and delivers the
 //! outcomes.
 //!
-//! ```text
-//!   main · cli · config          what an operator types and writes
-//!   agent                        the loop; everything below is what it decides with and acts through
-//!     trust · rules · ledger     whom to obey, what to run            pure
-//!     attach · delivery          where to attach, what to send        pure
-//!     directory · journal · outbox  what is on disk
-//!     mine · grains              what it publishes of itself
-//!     executor · supervisor      where jobs run
-//!     refusals                   what was not taken, counted
-//!     modules                    what they can do
-//!     saltern_states             runs of states, and how they reach the masters
-//! ```
+//! | Modules | Purpose |
+//! |---|---|
+//! | `main`, `cli`, `config` | The command line and the configuration file |
+//! | `agent` | The event loop, which drives all modules below |
+//! | `trust`, `rules`, `ledger` | Which masters to trust and which jobs to run (no I/O) |
+//! | `attach`, `delivery` | Which master to attach to and which outcomes to send (no I/O) |
+//! | `dir`, `journal`, `outbox` | The files in the data directory |
+//! | `mine`, `grains` | The data that the minion publishes about itself |
+//! | `executor`, `supervisor` | The processes that run jobs |
+//! | `refusals` | Counters of rejected messages |
+//! | `modules` | The execution functions |
+//! | `saltern_states` | State runs and their requests to the masters |
 //!
-//! **Invariants.** A job starts at most once in the life of a data directory. An outcome leaves the
-//! disk only after the truth has it. Only masters of the newest verified master list are obeyed.
-//! The end of the agent is not the end of its jobs.
+//! **Invariants.** A job starts at most once in the lifetime of a data directory. An outcome is
+//! deleted from disk only after the masters have committed it. The minion obeys only the masters in
+//! the newest verified master list. Jobs keep running when the agent exits.
 //!
-//! **It refuses** Raft and RocksDB, trust on first use, and to guess: a job lost in a crash is
-//! reported as interrupted, and what exceeds a limit is refused with the reason.
+//! The minion does not depend on Raft or RocksDB, and does not trust a master on first use. It
+//! never guesses: a job that was lost in a crash is reported as interrupted, and anything that
+//! exceeds a limit is refused with the reason.
 
 pub mod agent;
 pub mod attach;

@@ -1,4 +1,4 @@
-//! `saltern-minion`: see [`saltern_minion::cli`].
+//! The `saltern-minion` program. See [`saltern_minion::cli`].
 
 use std::process::ExitCode;
 

@@ -1,10 +1,13 @@
-//! What a minion publishes of itself: its grains, and its mine values with their stamps. Pure, but
-//! for the counter's file.
+//! The queue of mine values that the minion reports to the masters. The only I/O is one small file
+//! with a counter and the names of the reported functions.
 //!
-//! **Invariants.** A stamp is never given twice and never goes back: counters are reserved on disk
-//! in blocks before they are used, so a crash skips numbers and repeats none. A newer report of a
-//! function takes the place of an older one that is still waiting. A caller is answered when a
-//! report at least as new as its own is committed.
+//! Each report has a *stamp*, which consists of the minion's incarnation and the counter. The
+//! masters use stamps to order the reports.
+//!
+//! **Invariants.** Stamps only increase and are never reused. Counter values are reserved on disk
+//! in blocks before they are used, so a crash may skip values but never repeats one. A newer report
+//! for a function replaces an older one that is still queued. A caller is notified when a report at
+//! least as new as its own is committed.
 
 use crate::dir::{Directory, DirectoryError};
 use saltern_wire::codec::Encoded;
@@ -15,21 +18,24 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use tokio::sync::oneshot;
 
-/// Stamps reserved at one time: one fsync for so many reports.
+/// The number of counter values for mine reports that are reserved on disk at once, so that this
+/// many reports need only one fsync.
 const COUNTER_BLOCK: u64 = 1_000;
 
-/// Most bytes of reports in one call; the largest single value always fits.
+/// The maximum number of bytes of mine reports in one call. The largest allowed value always fits.
 const CALL_BYTES_MAX: usize = 2 * MINE_VALUE_BYTES_MAX;
 
-/// Most functions whose values wait to be committed: far more than an operator configures.
+/// The maximum number of functions with uncommitted mine values. This is far more than an operator
+/// would configure.
 const PENDING_MAX: usize = 1_000;
 
-/// What stands in the file.
+/// The contents of the `mine` file in the minion's data directory.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MineFile {
-    /// Counters below this may have been used.
+    /// The end of the reserved range of the counter that orders mine reports. Any lower value may
+    /// already have been used.
     pub reserved: u64,
-    /// Functions whose values are in the mine.
+    /// The functions that have a value in the mine, or a value that is being reported.
     pub names: BTreeSet<String>,
 }
 
@@ -37,49 +43,54 @@ impl Encoded for MineFile {
     const KIND: u8 = 205;
 }
 
-/// Name of the file in the data directory.
+/// The name of the file in the data directory that holds the [`MineFile`].
 const FILE: &str = "mine";
 
-/// Why a value is not reported.
+/// The reason why a mine value could not be reported to the masters.
 #[derive(Debug, thiserror::Error)]
 pub enum MineError {
-    /// It is too large.
+    /// The value exceeds the size limit.
     #[error("the mine value of {function} has {len} bytes, the limit is {MINE_VALUE_BYTES_MAX}")]
     Large {
-        /// Of which function.
+        /// The function that produced the value.
         function: String,
-        /// Its length, in bytes.
+        /// The length of the value as JSON, in bytes.
         len: usize,
     },
-    /// Too many wait.
+    /// Too many mine values are already waiting to be committed.
     #[error("{PENDING_MAX} mine values wait to be committed already")]
     Full,
-    /// The counter cannot be kept.
+    /// The file with the report counter could not be written.
     #[error(transparent)]
     Directory(#[from] DirectoryError),
-    /// The master refused it for good.
+    /// The master rejected the report permanently, for the given reason.
     #[error("the master refused the mine report: {0}")]
     Refused(String),
 }
 
-/// Told when a report is committed, or that it never will be.
+/// The channel that notifies a caller when its mine report is committed or has failed permanently.
 pub type Waiter = oneshot::Sender<Result<(), MineError>>;
 
+/// A mine value that the masters have not committed yet.
 struct Pending {
+    /// The new value, or `None` to delete the function's value from the mine.
     value: Option<Value>,
     stamp: MineStamp,
     in_flight: bool,
 }
 
-/// The mine values of this minion.
+/// The minion's queue of mine values to report, and its record of the values already committed.
 pub struct MineValues {
     dir: Directory,
     incarnation: u64,
+    /// The counter value for the next report's stamp.
     next: u64,
     file: MineFile,
     pending: BTreeMap<String, Pending>,
-    /// Digest of the value last committed, to leave out what did not change.
+    /// The digest of each function's last committed value, used to skip reports of unchanged
+    /// values.
     committed: BTreeMap<String, [u8; 32]>,
+    /// The waiting callers, each with the stamps of its reports that are not committed yet.
     waiters: Vec<(BTreeMap<String, MineStamp>, Waiter)>,
 }
 
@@ -88,7 +99,9 @@ fn digest(value: &Value) -> [u8; 32] {
 }
 
 impl MineValues {
-    /// Goes on where the file says.
+    /// Loads the report counter and the names of reported functions from the data directory.
+    ///
+    /// Fails if the file exists but cannot be read or decoded.
     pub fn open(dir: Directory, incarnation: u64) -> Result<Self, DirectoryError> {
         let file: MineFile = dir.record(FILE)?.unwrap_or_default();
         Ok(Self {
@@ -102,18 +115,19 @@ impl MineValues {
         })
     }
 
-    /// Gives the next value the stamp `counter`. Only for who breaks the invariant above on
-    /// purpose: it may go back.
+    /// Sets the counter for the next report's stamp. This can make stamps go backwards, so it is
+    /// only for callers that break the ordering of reports on purpose.
     pub(crate) fn count_from(&mut self, counter: u64) {
         self.next = counter;
     }
 
-    /// Functions whose values are in the mine or on their way.
+    /// Returns the functions that have a value in the mine, or a value that is being reported.
     pub fn names(&self) -> Vec<String> {
         self.file.names.iter().cloned().collect()
     }
 
-    /// Whether the newest value of `function` that was committed, or waits to be, is this one.
+    /// Returns whether `value` equals the newest value of `function`, whether that is committed or
+    /// still queued.
     pub fn is_current(&self, function: &str, value: &Value) -> bool {
         match self.pending.get(function) {
             Some(pending) => pending.value.as_ref() == Some(value),
@@ -121,21 +135,27 @@ impl MineValues {
         }
     }
 
-    /// Takes in new values; `None` deletes. `waiter` hears when all of them are committed.
+    /// Queues new mine values by function name. A value of `None` deletes the function's entry.
+    ///
+    /// `waiter` is notified when all the values are committed, or when they have failed
+    /// permanently.
     pub fn report(&mut self, values: Vec<(String, Option<Value>)>, waiter: Option<Waiter>) {
         match (self.take(values), waiter) {
-            (Ok(wanted), Some(waiter)) => {
-                self.waiters.push((wanted, waiter));
+            (Ok(awaited), Some(waiter)) => {
+                self.waiters.push((awaited, waiter));
                 self.answer();
             }
             (Ok(_), None) => {}
-            // The asker may be gone.
+            // The caller may have stopped waiting.
             (Err(error), Some(waiter)) => drop(waiter.send(Err(error))),
             (Err(error), None) => tracing::error!(%error, "mine values were not reported"),
         }
     }
 
-    /// Puts the values in line with new stamps.
+    /// Assigns a new stamp to each value and queues it. Returns the stamps by function name.
+    ///
+    /// Fails without queueing anything if a value is too large, the queue is full, or the counter
+    /// file cannot be written.
     fn take(
         &mut self,
         values: Vec<(String, Option<Value>)>,
@@ -151,6 +171,7 @@ impl MineValues {
             return Err(MineError::Full);
         }
 
+        // Store the new function names and reserve enough counter values before using any.
         let mut file = self.file.clone();
         for (function, value) in &values {
             if value.is_some() {
@@ -158,23 +179,25 @@ impl MineValues {
             }
         }
 
-        let last = self.next + values.len() as u64;
-        if last > file.reserved {
-            file.reserved = last + COUNTER_BLOCK;
+        let counter_end = self.next + values.len() as u64;
+        if counter_end > file.reserved {
+            file.reserved = counter_end + COUNTER_BLOCK;
         }
 
         self.keep(file)?;
-        let mut wanted = BTreeMap::new();
+
+        let mut stamps = BTreeMap::new();
         for (function, value) in values {
             let stamp = MineStamp { incarnation: self.incarnation, counter: self.next };
             self.next += 1;
-            wanted.insert(function.clone(), stamp);
+            stamps.insert(function.clone(), stamp);
             self.pending.insert(function, Pending { value, stamp, in_flight: false });
         }
 
-        Ok(wanted)
+        Ok(stamps)
     }
 
+    /// Writes `file` to the data directory if it differs from the stored contents.
     fn keep(&mut self, file: MineFile) -> Result<(), DirectoryError> {
         if file != self.file {
             self.dir.keep_record(FILE, &file)?;
@@ -183,7 +206,8 @@ impl MineValues {
         Ok(())
     }
 
-    /// The next call: reports that wait and are in no call yet.
+    /// Returns the mine reports for the next call to the master, and marks them as in flight.
+    /// Returns `None` if no report is waiting to be sent.
     pub fn next_call(&mut self) -> Option<Vec<MineReport>> {
         let mut reports = Vec::new();
         let mut bytes = 0;
@@ -205,8 +229,10 @@ impl MineValues {
         (!reports.is_empty()).then_some(reports)
     }
 
-    /// The reports with these stamps are committed.
+    /// Records that the masters have committed the reports with these function names and stamps,
+    /// and notifies the callers that waited for them.
     pub fn handle_done(&mut self, stamps: &[(String, MineStamp)]) {
+        // Remove the reports from the queue, except where a newer value has replaced one.
         let mut file = self.file.clone();
         for (function, stamp) in stamps {
             let Some(pending) =
@@ -229,16 +255,20 @@ impl MineValues {
             tracing::warn!(%error, "the names of deleted mine values are kept for now");
         }
 
-        for (wanted, _) in &mut self.waiters {
-            wanted.retain(|function, stamp| {
-                !stamps.iter().any(|(done, at)| done == function && at >= stamp)
+        // A committed report also satisfies callers that wait for an older value of its function.
+        for (awaited, _) in &mut self.waiters {
+            awaited.retain(|function, stamp| {
+                !stamps.iter().any(|(committed_function, committed_stamp)| {
+                    committed_function == function && committed_stamp >= stamp
+                })
             });
         }
 
         self.answer();
     }
 
-    /// The call with these reports failed for now: they wait again.
+    /// Queues the reports with these function names and stamps again, after their call failed
+    /// temporarily.
     pub fn handle_failed(&mut self, stamps: &[(String, MineStamp)]) {
         for (function, stamp) in stamps {
             if let Some(pending) =
@@ -249,8 +279,8 @@ impl MineValues {
         }
     }
 
-    /// The call with these reports was refused for good: they are dropped, and who waits for them
-    /// is told.
+    /// Drops the reports with these function names and stamps, after the master rejected their call
+    /// permanently. Callers that wait for them get an error.
     pub fn handle_invalid(&mut self, stamps: &[(String, MineStamp)], reason: &str) {
         for (function, stamp) in stamps {
             if self.pending.get(function).is_some_and(|pending| pending.stamp == *stamp) {
@@ -258,33 +288,34 @@ impl MineValues {
             }
         }
 
-        let hit = |wanted: &BTreeMap<String, MineStamp>| {
-            stamps.iter().any(|(function, stamp)| wanted.get(function) == Some(stamp))
+        let is_affected = |awaited: &BTreeMap<String, MineStamp>| {
+            stamps.iter().any(|(function, stamp)| awaited.get(function) == Some(stamp))
         };
-        for (wanted, waiter) in std::mem::take(&mut self.waiters) {
-            if hit(&wanted) {
+        for (awaited, waiter) in std::mem::take(&mut self.waiters) {
+            if is_affected(&awaited) {
                 // The caller may have stopped waiting.
                 let _ = waiter.send(Err(MineError::Refused(reason.to_owned())));
             } else {
-                self.waiters.push((wanted, waiter));
+                self.waiters.push((awaited, waiter));
             }
         }
     }
 
-    /// Answers those whose reports are all committed, and forgets those who went away.
+    /// Notifies the callers whose reports are all committed, and forgets callers that have stopped
+    /// waiting.
     fn answer(&mut self) {
-        for (wanted, waiter) in std::mem::take(&mut self.waiters) {
-            if wanted.is_empty() {
+        for (awaited, waiter) in std::mem::take(&mut self.waiters) {
+            if awaited.is_empty() {
                 // The caller may have stopped waiting.
                 let _ = waiter.send(Ok(()));
             } else if !waiter.is_closed() {
-                self.waiters.push((wanted, waiter));
+                self.waiters.push((awaited, waiter));
             }
         }
     }
 }
 
-/// Length of the grains as they are reported, in bytes.
+/// Returns the size in bytes of the message that reports `grains` to the master.
 pub fn facts_len(grains: &saltern_wire::Map) -> usize {
     encode(&saltern_wire::session::ToMaster::Call {
         sequence: 0,

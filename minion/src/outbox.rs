@@ -1,13 +1,14 @@
-//! The outbox: outcomes that are on disk and not committed yet, one file a job.
+//! The outbox: a directory of job outcomes that the masters have not committed yet.
 //!
-//! ```text
-//!   outbox/JID = BLAKE3(body) 32 bytes · body: the encoded outcome           temporary name, fsync, rename, fsync directory
-//! ```
+//! Each outcome is one file, `outbox/JID`, which holds a 32-byte BLAKE3 digest followed by the
+//! encoded outcome. The file is written under a temporary name, synced and renamed, and then the
+//! directory is synced.
 //!
 //! **Invariants.** A file is written once, by the process that ran the job (the supervisor or the
-//! agent), and removed only after the truth has it and the journal says so. A full outbox refuses
-//! new jobs; it never drops an outcome. What the masters refuse for good, or what the disk has
-//! damaged, is renamed aside for people, never deleted.
+//! agent). It is removed only after the masters have committed the outcome and the journal has
+//! recorded that. When the outbox is full, the minion refuses new jobs and never drops an outcome.
+//! An outcome that the masters reject permanently, or that is corrupt on disk, is renamed to
+//! `JID.aside` for an operator and never deleted.
 
 use saltern_wire::codec::{decode, encode};
 use saltern_wire::io::Disk;
@@ -18,24 +19,26 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// Largest file, in bytes: the largest return and its digest.
+/// The maximum size of an outbox file, in bytes: the largest allowed return plus its digest.
 const FILE_BYTES_MAX: u64 = RETURN_BYTES_MAX as u64 + DIGEST_BYTES;
 
-/// Length of the digest at the beginning of a file.
+/// The length in bytes of the digest at the start of an outbox file.
 const DIGEST_BYTES: u64 = 32;
 
-/// Why the outbox cannot be used.
+/// An I/O error from reading or writing the outbox of job outcomes.
 #[derive(Debug, thiserror::Error)]
 #[error("{source}")]
 pub struct OutboxError {
-    /// The file.
+    /// The path of the file or directory that could not be accessed.
     pub path: PathBuf,
-    /// What the system said.
+    /// The error from the operating system.
     pub source: std::io::Error,
 }
 
-/// Writes the outcome of `jid` into the outbox directory and returns when it is on disk. An outcome
-/// that is larger than any return may be is replaced by a failure that says so.
+/// Writes the outcome of job `jid` to the outbox directory `dir`, and returns when it is on disk.
+/// An outcome above the size limit for returns is replaced by a failure that explains this.
+///
+/// Fails if the file cannot be written.
 pub fn write(
     disk: &dyn Disk,
     dir: &Path,
@@ -60,7 +63,8 @@ pub fn write(
     Ok(())
 }
 
-/// What is returned instead of a return that is too large.
+/// Returns the failure that replaces `outcome`, whose encoded size of `len` bytes is over the
+/// limit.
 fn oversized(outcome: &Outcome, len: usize) -> Outcome {
     let text = format!(
         "the function ended with retcode {} and returned {len} bytes; \
@@ -77,17 +81,20 @@ fn oversized(outcome: &Outcome, len: usize) -> Outcome {
     }
 }
 
-/// The outcomes that wait.
+/// The agent's index of the job outcomes that are stored on disk and not committed yet.
 pub struct Outbox {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
-    /// Length of each file, in bytes.
+    /// The length of each job's outcome file, in bytes.
     files: BTreeMap<JobId, u64>,
+    /// The sum of the lengths in `files`.
     bytes: u64,
 }
 
 impl Outbox {
-    /// Looks at every file once.
+    /// Opens the outbox directory `dir` and indexes every outcome file in it.
+    ///
+    /// Fails if the directory or one of its outcome files cannot be read.
     pub fn open(disk: Arc<dyn Disk>, dir: PathBuf) -> Result<Self, OutboxError> {
         let names = disk.list(&dir).map_err(|source| OutboxError { path: dir.clone(), source })?;
         let mut outbox = Self { disk, dir, files: BTreeMap::new(), bytes: 0 };
@@ -97,8 +104,10 @@ impl Outbox {
         Ok(outbox)
     }
 
-    /// Looks whether there is an outcome of `jid`; the one who ran the job wrote it, not this
-    /// object.
+    /// Returns whether an outcome file exists for job `jid`, and adds it to the index if it is new.
+    /// This is how the agent picks up files that a job's supervisor process has written.
+    ///
+    /// Fails if the file exists but cannot be read.
     pub fn notice(&mut self, jid: JobId) -> Result<bool, OutboxError> {
         if self.files.contains_key(&jid) {
             return Ok(true);
@@ -113,21 +122,25 @@ impl Outbox {
         Ok(true)
     }
 
-    /// Writes an outcome that this process made.
+    /// Writes an outcome that the agent itself has produced, and adds it to the index.
+    ///
+    /// Fails if the file cannot be written or read back.
     pub fn put(&mut self, jid: JobId, outcome: &Outcome) -> Result<(), OutboxError> {
         write(self.disk.as_ref(), &self.dir, jid, outcome)?;
         self.notice(jid).map(drop)
     }
 
-    /// Whether the first part of the outcome of `jid` has at most `room` bytes, as far as its
-    /// file's length tells.
-    pub fn fits(&self, jid: JobId, room: usize) -> bool {
-        let body = self.files.get(&jid).map_or(0, |len| len.saturating_sub(DIGEST_BYTES));
-        body.min(RETURN_PART_BYTES_MAX as u64) <= room as u64
+    /// Returns whether the first part of job `jid`'s outcome has at most `bytes_max` bytes, judging
+    /// by the length of its file.
+    pub fn fits(&self, jid: JobId, bytes_max: usize) -> bool {
+        let body_len = self.files.get(&jid).map_or(0, |len| len.saturating_sub(DIGEST_BYTES));
+        body_len.min(RETURN_PART_BYTES_MAX as u64) <= bytes_max as u64
     }
 
-    /// The outcome of `jid`, cut into parts. A damaged file is set aside and an outcome that says
-    /// so is put in its place.
+    /// Reads the outcome of job `jid` and splits it into parts for sending. A corrupt file is set
+    /// aside and replaced by an `Interrupted` outcome that explains this.
+    ///
+    /// Fails if the file cannot be read, or if a corrupt file cannot be replaced.
     pub fn load(&mut self, jid: JobId) -> Result<Vec<ReturnPart>, OutboxError> {
         let path = self.dir.join(jid.to_string());
         let failed = |source| OutboxError { path: path.clone(), source };
@@ -136,7 +149,11 @@ impl Outbox {
             return Ok(parts);
         }
 
-        tracing::error!(jid = %jid, path = %path.display(), "an outcome on disk is damaged and was set aside");
+        tracing::error!(
+            jid = %jid,
+            path = %path.display(),
+            "an outcome on disk is damaged and was set aside"
+        );
         self.set_aside(jid)?;
 
         let outcome = Outcome {
@@ -153,7 +170,9 @@ impl Outbox {
         Ok(ReturnPart::split(jid, &outcome).unwrap_or_default())
     }
 
-    /// Removes a committed outcome.
+    /// Deletes the outcome of job `jid`, after the masters have committed it.
+    ///
+    /// Fails if the file cannot be removed.
     pub fn remove(&mut self, jid: JobId) -> Result<(), OutboxError> {
         let path = self.dir.join(jid.to_string());
         self.disk.remove(&path).map_err(|source| OutboxError { path, source })?;
@@ -161,7 +180,10 @@ impl Outbox {
         Ok(())
     }
 
-    /// Renames an outcome so that an operator can find it and the agent no longer sends it.
+    /// Moves the outcome of job `jid` to `JID.aside`, where an operator can find it and the agent
+    /// no longer sends it.
+    ///
+    /// Fails if the file cannot be copied or removed.
     pub fn set_aside(&mut self, jid: JobId) -> Result<(), OutboxError> {
         let path = self.dir.join(jid.to_string());
         let aside = self.dir.join(format!("{jid}.aside"));
@@ -174,17 +196,17 @@ impl Outbox {
         self.remove(jid)
     }
 
-    /// Whether an outcome of `jid` waits.
+    /// Returns whether the outbox has an outcome for job `jid`.
     pub fn contains(&self, jid: JobId) -> bool {
         self.files.contains_key(&jid)
     }
 
-    /// The jobs whose outcomes wait, oldest first.
+    /// Returns the jobs that have an outcome in the outbox, oldest first.
     pub fn jobs(&self) -> impl Iterator<Item = JobId> {
         self.files.keys().copied()
     }
 
-    /// Bytes on disk.
+    /// Returns the total size of all outcome files, in bytes.
     pub fn bytes(&self) -> u64 {
         self.bytes
     }
@@ -194,6 +216,8 @@ impl Outbox {
     }
 }
 
+/// Decodes the contents of an outbox file and splits the outcome into parts. Returns `None` if the
+/// contents are corrupt.
 fn parts_of(jid: JobId, bytes: &[u8]) -> Option<Vec<ReturnPart>> {
     let (digest, body) = bytes.split_at_checked(32)?;
     if blake3::hash(body).as_bytes() != digest {

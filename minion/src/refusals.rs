@@ -1,9 +1,10 @@
-//! What this minion refused, and why: counted by reason, told in its log at a bounded rate, shown
-//! by `status.refusals`.
+//! Counts the jobs and messages that this minion has refused, by reason. The function
+//! `status.refusals` shows the counts.
 //!
-//! **Invariants.** Every refusal is counted; of each reason at most one line a [`QUIET`] goes to
-//! the log, and the next one says how many were left out. A stranger who sends a million forged
-//! jobs writes six lines a minute. Time comes in.
+//! **Invariants.** Every refusal is counted, but each reason is logged at most once per
+//! [`REFUSAL_LOG_INTERVAL`]. The next log line reports how many refusals were suppressed. So an
+//! attacker who sends a million forged jobs causes only six lines a minute. This module takes the
+//! time as an argument.
 
 use crate::rules::Ignored;
 use crate::trust::{JobRefusal, MasterListError};
@@ -11,25 +12,30 @@ use saltern_pubsub::subscriber::RefusedFrames;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// How long after a line of one reason the next one of it waits.
+/// The minimum time between two log lines for the same reason of refusal.
 pub const QUIET: Duration = Duration::from_secs(10);
 
-/// Counts by reason, and when each was last told.
+/// The minion's counters of refused jobs and messages, by reason, with a rate limit for logging.
 #[derive(Debug, Clone, Default)]
 pub struct Refusals {
     rows: BTreeMap<&'static str, Row>,
 }
 
+/// The count and logging status of one reason of refusal.
 #[derive(Debug, Clone, Copy, Default)]
 struct Row {
     count: u64,
+    /// The number of refusals since the last log line.
     untold: u64,
+    /// The time of the last log line.
     told: Option<Duration>,
 }
 
 impl Refusals {
-    /// Counts one of `reason`. If it may be told now: how many of it were left out since the last
-    /// time.
+    /// Counts one refusal for `reason`, and decides whether the caller may log it.
+    ///
+    /// Returns the number of refusals suppressed since the last log line for this reason, or `None`
+    /// if this refusal must not be logged either.
     pub fn count(&mut self, reason: &'static str, now: Duration) -> Option<u64> {
         let row = self.rows.entry(reason).or_default();
         row.count += 1;
@@ -42,19 +48,19 @@ impl Refusals {
         Some(std::mem::take(&mut row.untold))
     }
 
-    /// How often each reason was there, those that never were left out.
+    /// Returns each reason that has occurred, with its count.
     pub fn counts(&self) -> impl Iterator<Item = (&'static str, u64)> {
         self.rows.iter().map(|(reason, row)| (*reason, row.count))
     }
 
-    /// How often `reason` was there.
+    /// Returns the number of refusals for `reason`.
     pub fn of(&self, reason: &str) -> u64 {
         self.rows.get(reason).map_or(0, |row| row.count)
     }
 }
 
-/// The reason under which an ignored job is counted; none for one that is ignored in the ordinary
-/// course of things.
+/// Returns the name of the refusal counter for an ignored job. Returns `None` if ignoring the job
+/// is normal, because it is a repeat or targets other minions.
 pub fn reason_of_job(ignored: &Ignored) -> Option<&'static str> {
     match ignored {
         Ignored::Refused(refusal) => Some(match refusal {
@@ -74,7 +80,7 @@ pub fn reason_of_job(ignored: &Ignored) -> Option<&'static str> {
     }
 }
 
-/// The reason under which a refused master list is counted.
+/// Returns the name of the refusal counter for a rejected master list.
 pub fn reason_of_master_list(error: &MasterListError) -> &'static str {
     match error {
         MasterListError::Ca { .. } => "master_list_of_other_ca",
@@ -83,8 +89,8 @@ pub fn reason_of_master_list(error: &MasterListError) -> &'static str {
     }
 }
 
-/// Frames of the fan-out that were refused: those of ended subscriptions, and of the one that
-/// stands.
+/// The counts of broadcast frames that the minion has rejected, in its current subscription to a
+/// master's fan-out and in all earlier ones.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Frames {
     ended: RefusedFrames,
@@ -92,12 +98,12 @@ pub struct Frames {
 }
 
 impl Frames {
-    /// What the current subscription has refused so far.
+    /// Updates the counts of rejected frames for the current subscription.
     pub fn handle_current(&mut self, refused: RefusedFrames) {
         self.current = refused;
     }
 
-    /// The subscription ended.
+    /// Adds the counts of the current subscription, which has ended, to the totals.
     pub fn handle_ended(&mut self) {
         let RefusedFrames { malformed, wrong_master, forged, unknown_epoch, replayed } =
             std::mem::take(&mut self.current);
@@ -108,7 +114,7 @@ impl Frames {
         self.ended.replayed += replayed;
     }
 
-    /// How often each reason was there, those that never were left out.
+    /// Returns each reason for rejecting frames that has occurred, with its total count.
     pub fn rows(&self) -> impl Iterator<Item = (&'static str, u64)> {
         let ended = self.ended;
         let current = self.current;
@@ -130,12 +136,12 @@ mod tests {
     #[test]
     fn everything_is_counted_and_little_is_told() {
         let mut refusals = Refusals::default();
-        let mut told = Vec::new();
+        let mut logged = Vec::new();
         for millis in 0..25_000 {
-            told.extend(refusals.count("job_signature", Duration::from_millis(millis)));
+            logged.extend(refusals.count("job_signature", Duration::from_millis(millis)));
         }
 
-        assert_eq!(told, [0, 9_999, 9_999], "three lines, which say what they stand for");
+        assert_eq!(logged, [0, 9_999, 9_999], "three lines, which say what they stand for");
         assert_eq!(
             refusals.count("job_malformed", Duration::from_secs(25)),
             Some(0),

@@ -1,12 +1,13 @@
-//! Disk space that a minion reserves, so that on a full disk a cleanup job can still start and
-//! report its outcome.
+//! Reserved disk space, which lets a cleanup job start and report its outcome when the disk is
+//! full.
 //!
-//! The reserve is a directory of small files. A write that fails for want of blocks, inodes or
-//! quota removes one of them and tries again; the agent puts them back when it can.
+//! The reserve is a directory of small files. If a write fails because blocks, inodes or quota have
+//! run out, one of these files is deleted and the write is retried. The agent recreates the files
+//! when it can.
 //!
-//! **It refuses** to spend itself on a large result, which waits in its supervisor until there is
-//! room. It cannot help on a read-only disk: there the minion refuses jobs that change something,
-//! because without a journal it could start them twice.
+//! The reserve is not used for large results, which wait in their supervisor process until there is
+//! free space. It cannot help on a read-only disk. There, the minion refuses jobs with side
+//! effects, because without a journal it could start them twice.
 
 use crate::dir::Directory;
 use rustix::fs::{Access, access, statvfs};
@@ -15,74 +16,89 @@ use saltern_wire::io::Disk;
 use std::io::{ErrorKind, Result};
 use std::path::{Path, PathBuf};
 
-/// Files of the reserve. A job needs three inodes until its result is committed, and gives them
-/// back then.
+/// The number of files in the disk reserve. A job uses three inodes until its result is committed,
+/// and then frees them.
 const FILES: usize = 32;
 
-/// Bytes of each; together 1 MiB.
+/// The size of each file in the disk reserve, in bytes. All files together take 1 MiB.
 const FILE_BYTES: usize = 32 * 1024;
 
-/// Files that one more job may need: for its journal entry, its lock, its mark and its result.
+/// The number of files that a new job may need: one each for its journal entry, its lock, its start
+/// marker and its result.
 const FILES_PER_JOB: usize = 4;
 
-/// Largest write that may use the reserve, in bytes.
+/// The size in bytes of the largest write that may use the disk reserve, which is a quarter of the
+/// reserve.
 const WRITE_BYTES_MAX: usize = FILES * FILE_BYTES / 4;
 
-/// What is wrong with a data directory.
+/// A problem that prevents the minion from writing to its data directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Trouble {
-    /// A sentence for operators.
+    /// A description of the problem for operators.
     pub text: String,
-    /// Whether a job could neither start nor say so.
+    /// Whether the minion must refuse jobs with side effects, because it could record neither their
+    /// start nor their outcome.
     pub refuses_jobs: bool,
 }
 
-/// The machine's disk, with the reserve of one data directory to fall back on.
+/// A [`Disk`] that uses the real file system, and frees reserved space in the minion's data
+/// directory when a write finds the disk full.
 #[derive(Debug, Clone)]
 pub struct Reserve {
     dir: PathBuf,
 }
 
 impl Reserve {
-    /// The reserve of the data directory `root`.
+    /// Returns the reserve of the data directory `root`, without accessing the disk.
     pub fn of(root: &Path) -> Self {
         Self { dir: root.join("reserve") }
     }
 
-    /// Tries a write of `len` bytes until it finds room or the reserve is used up.
+    /// Calls `write`, which writes `len` bytes. Each time the disk is full, deletes one reserve
+    /// file and retries.
+    ///
+    /// Fails with the last error of `write` if that error is not about a full disk, `len` is too
+    /// large for the reserve, or the reserve is used up.
     pub fn spend_on<T>(&self, len: usize, mut write: impl FnMut() -> Result<T>) -> Result<T> {
         let mut files = self.files();
         loop {
-            match write() {
-                Err(error)
-                    if is_full(&error)
-                        && len <= WRITE_BYTES_MAX
-                        && files.any(|file| std::fs::remove_file(file).is_ok()) => {}
-                written => return written,
+            let result = write();
+            let may_use_reserve = result.as_ref().is_err_and(is_full) && len <= WRITE_BYTES_MAX;
+            if !may_use_reserve {
+                return result;
+            }
+
+            let freed_space = files.any(|file| std::fs::remove_file(file).is_ok());
+            if !freed_space {
+                return result;
             }
         }
     }
 
-    /// Makes anew what has vanished from `dir` or was spent of the reserve, and says what is wrong.
-    /// Writes nothing on a sound disk.
+    /// Recreates missing subdirectories of the data directory `dir` and refills the disk reserve.
+    /// Returns the problem if the data directory is still not writable.
+    ///
+    /// Writes nothing if everything is in place.
     pub fn repair(&self, dir: &Directory) -> Option<Trouble> {
         let error = self.refill(dir).err()?;
         let refuses_jobs =
             !is_full(&error) || self.files().filter(|file| file.exists()).count() < FILES_PER_JOB;
-        let so = if refuses_jobs {
+        let consequence = if refuses_jobs {
             "it refuses jobs that change something"
         } else {
             "jobs with short results run on its reserve"
         };
         let text = format!(
-            "its data directory {} cannot be written ({error}): {so}",
+            "its data directory {} cannot be written ({error}): {consequence}",
             dir.root().display()
         );
         Some(Trouble { text, refuses_jobs })
     }
 
+    /// Recreates missing directories and reserve files. Fails if any of them is not writable, or if
+    /// the disk has no free space left for a job.
     fn refill(&self, dir: &Directory) -> Result<()> {
-        // The root is not made anew: key and journal went with it.
+        // Do not recreate the data directory itself. If it is gone, so are the key and the journal.
         access(dir.root(), Access::WRITE_OK)?;
 
         for path in [dir.outbox(), dir.jobs(), self.dir.clone()] {
@@ -93,7 +109,7 @@ impl Reserve {
         }
 
         for file in self.files().filter(|file| !file.exists()) {
-            // Bytes that no file system can compress or share.
+            // Use pseudo-random bytes, which no file system can compress or deduplicate.
             let mut bytes = vec![0; FILE_BYTES];
             blake3::Hasher::new()
                 .update(file.as_os_str().as_encoded_bytes())
@@ -102,11 +118,13 @@ impl Reserve {
             std::fs::write(&file, bytes).inspect_err(|_| drop(std::fs::remove_file(&file)))?;
         }
 
+        // Check that there is free space beyond the reserve. Root may also use the blocks that the
+        // file system holds back from other users.
         let disk = statvfs(dir.root())?;
         let blocks =
             if rustix::process::geteuid().is_root() { disk.f_bfree } else { disk.f_bavail };
 
-        // A file system that does not count blocks or inodes says that it has none at all.
+        // A file system that does not count blocks or inodes reports a total of zero.
         if disk.f_files > 0 && disk.f_favail < FILES_PER_JOB as u64 {
             return Err(std::io::Error::new(ErrorKind::StorageFull, "No inodes left on device"));
         }
@@ -144,13 +162,13 @@ impl Disk for Reserve {
         let Ok(before) = std::fs::metadata(path) else { return SystemDisk.append(path, bytes) };
         self.spend_on(bytes.len(), || match SystemDisk.append(path, bytes) {
             Err(error) if is_full(&error) => {
-                // What fitted is cut off before the next try. If that fails, there must be no next
-                // try.
-                let cut = std::fs::File::options()
+                // Truncate the partial write before the retry. If that fails, return a different
+                // kind of error, which prevents the retry.
+                let truncated = std::fs::File::options()
                     .write(true)
                     .open(path)
                     .and_then(|file| file.set_len(before.len()));
-                Err(if cut.is_ok() { error } else { std::io::Error::other(error) })
+                Err(if truncated.is_ok() { error } else { std::io::Error::other(error) })
             }
             appended => appended,
         })
@@ -169,7 +187,7 @@ impl Disk for Reserve {
     }
 }
 
-/// Whether a write failed for want of blocks, inodes or quota.
+/// Returns whether a write failed because blocks, inodes or quota have run out.
 pub(crate) fn is_full(error: &std::io::Error) -> bool {
     matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded)
 }
@@ -186,6 +204,8 @@ mod tests {
         let reserve = Reserve::of(root.path());
         let dir = Directory::at(Arc::new(SystemDisk), root.path());
         let left = || reserve.files().filter(|file| file.exists()).count();
+
+        // In each case, the write fails with `errno` until two reserve files are gone.
         for (errno, len, spent) in [
             (Errno::NOSPC, 1, 2),
             (Errno::DQUOT, 1, 2),

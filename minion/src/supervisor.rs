@@ -1,20 +1,20 @@
-//! The supervisor: one process a job, which outlives the agent and writes the job's outcome into
-//! the outbox itself.
+//! Runs each job in its own supervisor process, which outlives the agent and writes the job's
+//! outcome to the outbox.
 //!
-//! ```text
-//!   agent ── spawn, work on stdin ──▶ supervise: session of its own → lock jobs/JID.lock → jobs/JID.started on disk
-//!                                        → run the function → outbox/JID on disk → exit
-//! ```
+//! The agent spawns `supervise` and passes the job on standard input. The supervisor starts a new
+//! Unix session, locks `jobs/JID.lock`, and writes the start marker `jobs/JID.started`. It then
+//! runs the function, writes `outbox/JID`, and exits.
 //!
-//! **Invariants.** The lock is held only by the living supervisor, whatever pids are reused.
-//! `started` is on disk before the function runs, and a supervisor that finds it there never runs
-//! the job. An agent that gets the lock writes `started` itself before it reports the job as
-//! interrupted, so that a supervisor that comes late does nothing.
+//! **Invariants.** The lock shows whether the supervisor is alive, even if pids are reused. The
+//! start marker is on disk before the function runs, and a supervisor that finds the marker never
+//! runs the job. An agent that gets the lock writes the marker itself before it reports the job as
+//! interrupted, so that a late supervisor does nothing.
 //!
-//! An unwritable disk loses no outcome. A supervisor that cannot write `started` runs nothing and
-//! says why; one that cannot write its outcome keeps it in memory and retries, until it succeeds or
-//! the data directory is gone. A killed supervisor leaves its command behind; the agent ends it
-//! (see [`crate::modules::remains`]) before it reports the job as interrupted.
+//! An unwritable disk loses no outcome. A supervisor that cannot write the start marker runs
+//! nothing and reports the reason. A supervisor that cannot write the outcome retries from memory
+//! until it succeeds or the data directory is gone. A killed supervisor leaves its command running.
+//! The agent kills that command (see [`crate::modules::remains`]) before it reports the job as
+//! interrupted.
 
 use crate::dir::Directory;
 use crate::executor::{Executor, Work, killed};
@@ -44,18 +44,18 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc::UnboundedSender;
 use tokio_util::task::TaskTracker;
 
-/// Largest work that a supervisor reads, in bytes: a job, its envelope, and the grains and settings
-/// of the minion.
+/// The maximum size in bytes of the input that a supervisor process reads. It covers a job, its
+/// envelope, and the minion's grains and settings.
 const WORK_BYTES_MAX: usize = 2 * JOB_BYTES_MAX + (4 << 20);
 
-/// First pause before an outcome that the disk refused is written again; it doubles.
+/// The pause before the first retry of writing a job's outcome. It doubles with each retry.
 const KEEP_AGAIN_FIRST: Duration = Duration::from_millis(100);
 
-/// Longest pause between two tries: a disk that has room again is used soon, and one that never
-/// will costs nothing.
+/// The longest pause between two attempts to write a job's outcome. It is short enough to use freed
+/// disk space soon, and long enough that endless retries cost almost nothing.
 const KEEP_AGAIN_MAX: Duration = Duration::from_secs(5);
 
-/// Starts supervisors from this program.
+/// The production executor, which runs each job in a separate supervisor process.
 pub struct Supervised {
     program: PathBuf,
     dir: Directory,
@@ -63,13 +63,15 @@ pub struct Supervised {
 }
 
 impl Supervised {
-    /// Supervisors are `program supervise`. `/proc/self/exe` is this very program, even after an
-    /// upgrade replaced its file.
+    /// Creates an executor that starts each supervisor as `<program> supervise`.
+    ///
+    /// Pass `/proc/self/exe` to run the agent's own binary, even after an upgrade has replaced its
+    /// file.
     pub fn new(program: impl Into<PathBuf>, dir: Directory) -> Self {
         Self { program: program.into(), dir, tasks: TaskTracker::new() }
     }
 
-    /// The lock of a job, if no process holds it.
+    /// Takes the lock of job `jid`. Returns `None` if a live supervisor holds it.
     fn free_lock(&self, jid: JobId) -> io::Result<Option<File>> {
         try_lock(&self.dir, jid)
     }
@@ -103,6 +105,7 @@ impl Executor for Supervised {
         command.env(JOB_VARIABLE, jid.to_string());
         command.stdin(Stdio::piped()).stdout(Stdio::null()).kill_on_drop(false);
 
+        // Send the job to the supervisor and wait for its exit in the background.
         let mut child = command.spawn()?;
         let stdin = child.stdin.take();
         self.tasks.spawn(async move {
@@ -118,7 +121,7 @@ impl Executor for Supervised {
                 Err(error) => tracing::error!(%jid, %error, "the supervisor cannot be waited for"),
             }
 
-            // An agent that is gone finds the outcome in the outbox.
+            // If the agent has exited, the next agent finds the outcome in the outbox.
             let _ = ended.send(jid);
         });
 
@@ -129,7 +132,7 @@ impl Executor for Supervised {
         let Some(lock) = self.free_lock(jid)? else { return Ok(true) };
         let path = self.dir.job_started(jid);
         if self.dir.disk().read(&path, WORK_BYTES_MAX as u64)?.is_none() {
-            // Not an encoded `Work`: the file only says that the job must not start any more.
+            // Write a placeholder start marker, so that a late supervisor does not run the job.
             self.dir.disk().replace(&path, b"void")?;
         }
 
@@ -149,7 +152,7 @@ impl Executor for Supervised {
     fn end_remains(&self, jid: JobId) -> io::Result<usize> {
         match self.started(jid) {
             Some(work) if work.pid != 0 => remains::end(jid, work.pid),
-            // It never came to run anything.
+            // The supervisor never started the job, so there are no processes.
             Some(_) | None => Ok(0),
         }
     }
@@ -159,7 +162,7 @@ impl Executor for Supervised {
             return Ok(false);
         }
 
-        // The lock is held, so the pid that its holder wrote is that of a living process.
+        // The lock is held, so the pid in the start marker belongs to the live supervisor.
         let pid = self.started(jid).and_then(|work| Pid::from_raw(i32::try_from(work.pid).ok()?));
         let Some(pid) = pid else { return Ok(false) };
         match kill_process(pid, Signal::TERM) {
@@ -170,7 +173,8 @@ impl Executor for Supervised {
     }
 }
 
-/// Takes the lock of a job, whose file is made if need be; `None` if another process holds it.
+/// Takes the lock of job `jid`, creating the lock file if necessary. Returns `None` if another
+/// process holds the lock.
 fn try_lock(dir: &Directory, jid: JobId) -> io::Result<Option<File>> {
     let mut options = File::options();
     options.read(true).write(true).create(true).truncate(false).mode(0o600);
@@ -182,54 +186,62 @@ fn try_lock(dir: &Directory, jid: JobId) -> io::Result<Option<File>> {
     }
 }
 
-/// Why a supervisor did not run its job.
+/// The reason why a supervisor process could not run its job or store the outcome.
 #[derive(Debug, thiserror::Error)]
 pub enum SuperviseError {
-    /// The data directory cannot be used.
+    /// A file in the data directory could not be accessed.
     #[error("{}: {source}", path.display())]
     Disk {
-        /// Which file.
+        /// The path of the file.
         path: PathBuf,
-        /// What the system said.
+        /// The error from the operating system.
         source: io::Error,
     },
-    /// What came on standard input is no work.
+    /// Standard input did not contain a valid job.
     #[error("no work on standard input: {0}; supervisors are started by the minion, not by hand")]
     Work(String),
-    /// The job has a supervisor, or had one.
+    /// Another supervisor is running this job or has already run it.
     #[error("job {0} was started before")]
     Started(JobId),
-    /// The outcome could not be written.
+    /// The job's outcome could not be written to the outbox.
     #[error(transparent)]
     Outbox(#[from] outbox::OutboxError),
 }
 
-/// The supervisor process: reads its work from standard input and runs it once.
+/// Runs the supervisor process: reads one job from standard input, runs it at most once, and writes
+/// its outcome to the outbox.
+///
+/// Fails if the input is invalid, the job was started before, its lock or start marker cannot be
+/// accessed, or the data directory disappears before the outcome is written.
 pub async fn supervise(dir: Directory, clock: Arc<dyn Clock>) -> Result<(), SuperviseError> {
-    // A terminal that closes, or a Ctrl-C meant for the agent, does not reach a session of our own.
-    // It fails only for a process that leads its group, which was then started by hand and keeps
-    // its terminal.
+    // Start a new Unix session, so that a closing terminal or a Ctrl-C for the agent does not reach
+    // the job. This fails only for a process group leader, which means that the supervisor was
+    // started by hand and may keep its terminal.
     let _ = rustix::process::setsid();
+
     let mut work = read_work()?;
     let jid = work.jid;
     let disk_error = |path: PathBuf| move |source| SuperviseError::Disk { path, source };
+
+    // Make sure that no other supervisor is running this job or has already started it.
     let path = dir.job_lock(jid);
     let Some(lock) = try_lock(&dir, jid).map_err(disk_error(path.clone()))? else {
         return Err(SuperviseError::Started(jid));
     };
 
     let path = dir.job_started(jid);
-    let found = dir.disk().read(&path, WORK_BYTES_MAX as u64).map_err(disk_error(path.clone()))?;
-    if found.is_some() {
+    let marker = dir.disk().read(&path, WORK_BYTES_MAX as u64).map_err(disk_error(path.clone()))?;
+    if marker.is_some() {
         return Err(SuperviseError::Started(jid));
     }
 
-    // From here on a second SIGTERM handler would be too late: a job that started has to have an
+    // Handle SIGTERM before writing the start marker, because every started job must get an
     // outcome.
-    let mut term = signal(SignalKind::terminate()).map_err(disk_error("SIGTERM".into()))?;
+    let mut sigterm = signal(SignalKind::terminate()).map_err(disk_error("SIGTERM".into()))?;
     let (grains, settings) = work.host.take().unwrap_or_default();
     work.pid = std::process::id();
 
+    // Write the start marker. Without it, the job could run twice, so fail the job instead.
     if let Err(error) = dir.disk().replace(&path, &encode(&work)) {
         let text = format!("the job was not started, because its mark cannot be written: {error}");
         let outcome = modules::outcome(&work.function, Err(FunctionError::Failed(text)), 0);
@@ -246,20 +258,21 @@ pub async fn supervise(dir: Directory, clock: Arc<dyn Clock>) -> Result<(), Supe
     };
 
     let masters = Arc::new(Socket::of(dir.root()));
-    let site = Site {
+    let location = Site {
         masters: Some(masters),
         revisions: work.revisions.clone(),
         ..Site::local(dir.root().into())
     };
     fault_point!("job.run.before");
 
+    // Run the function, unless `saltutil.kill_job` sends SIGTERM first.
     let outcome = tokio::select! {
         biased;
-        _ = term.recv() => {
+        _ = sigterm.recv() => {
             let outcome = killed(&work.function, &remains::end_own(&jid.to_string()));
             KnownSecrets::load(dir.root()).masked(outcome)
         }
-        outcome = saltern_states::run(context, settings, site, work.invocation()) => outcome,
+        outcome = saltern_states::run(context, settings, location, work.invocation()) => outcome,
     };
 
     fault_point!("job.run.after");
@@ -268,8 +281,9 @@ pub async fn supervise(dir: Directory, clock: Arc<dyn Clock>) -> Result<(), Supe
     Ok(())
 }
 
-/// Writes the outcome, retrying while the disk refuses it. Gives up only if the data directory is
-/// gone: no agent will look for it then.
+/// Writes a job's outcome to the outbox, and retries with growing pauses while that fails.
+///
+/// Gives up only if the data directory is gone, because then no agent will look for the outcome.
 async fn keep(dir: &Directory, jid: JobId, outcome: &Outcome) -> Result<(), SuperviseError> {
     let mut pause = KEEP_AGAIN_FIRST;
     loop {
@@ -280,7 +294,7 @@ async fn keep(dir: &Directory, jid: JobId, outcome: &Outcome) -> Result<(), Supe
             return Err(error.into());
         }
 
-        // The agent that would read it may be gone.
+        // Ignore errors, because the agent that reads our standard error may have exited.
         let _ = writeln!(
             io::stderr(),
             "saltern-minion: the outcome of job {jid} cannot be written, again in {} ms: {error}",
@@ -291,6 +305,7 @@ async fn keep(dir: &Directory, jid: JobId, outcome: &Outcome) -> Result<(), Supe
     }
 }
 
+/// Reads and decodes the job that the agent has written to standard input.
 fn read_work() -> Result<Work, SuperviseError> {
     let mut bytes = Vec::new();
     let limit = WORK_BYTES_MAX as u64 + 1;

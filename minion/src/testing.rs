@@ -1,4 +1,5 @@
-//! What the unit tests of this crate share: a disk in memory, and a small cluster's signatures.
+//! Helpers for this crate's unit tests: an in-memory disk, and the keys, master lists and jobs of a
+//! small test cluster.
 
 use crate::ledger::Ledger;
 use crate::rules::Rules;
@@ -17,14 +18,17 @@ use std::collections::BTreeMap;
 use std::io::{Error, ErrorKind, Result};
 use std::path::{Path, PathBuf};
 
-/// Files by path. A torn write keeps half of its bytes and fails.
+/// An in-memory disk that can simulate a torn write.
 #[derive(Default)]
 pub(crate) struct MemoryDisk {
     files: Mutex<BTreeMap<PathBuf, Vec<u8>>>,
+    /// Whether the next write fails.
     tear: Mutex<bool>,
 }
 
 impl MemoryDisk {
+    /// Makes the next write fail. An append then stores only half of its bytes, and a replacement
+    /// changes nothing.
     pub(crate) fn tear_next_write(&self) {
         *self.tear.lock() = true;
     }
@@ -84,10 +88,12 @@ pub(crate) fn ca() -> Identity {
     Identity::from_seed([1; 32])
 }
 
+/// Returns the key pair of the test master `id`.
 pub(crate) fn master(id: u64) -> Identity {
     Identity::from_seed([10 + u8::try_from(id).expect("small"); 32])
 }
 
+/// Returns a master list of active voters with the IDs `masters`, signed by the test CA.
 pub(crate) fn master_list(generation: u64, version: u64, masters: &[u64]) -> Signed<MasterList> {
     let address = |port| Address::new("m", port);
     let record = |id: &u64| {
@@ -129,7 +135,8 @@ pub(crate) fn master_list(generation: u64, version: u64, masters: &[u64]) -> Sig
     )
 }
 
-/// Decisions over this ledger: two masters, generation 3, accepted.
+/// Returns the job rules of an accepted minion that has `ledger` and trusts masters 1 and 2 of
+/// cluster generation 3.
 pub(crate) fn rules(ledger: Ledger) -> Rules {
     let mut trust = Trust::new(ca().public_key().fingerprint());
     trust
@@ -141,10 +148,13 @@ pub(crate) fn rules(ledger: Ledger) -> Rules {
     rules
 }
 
+/// Returns the logical time `number` seconds after a fixed start.
 pub(crate) fn time(number: u64) -> LogicalTime {
     LogicalTime::from_unix_micros(1_795_392_390_000_000 + number * 1_000_000)
 }
 
+/// Returns a job from master 1 that targets the test minion. It is opened at `time(number)` and
+/// expires a minute later.
 pub(crate) fn job(number: u64, function: &str) -> Job {
     Job {
         cluster: CLUSTER,

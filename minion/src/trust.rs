@@ -1,10 +1,13 @@
-//! A minion obeys only the masters in the newest master list that it verified under the pinned CA.
+//! Decides which masters and jobs a minion trusts.
 //!
-//! **Invariants.** The pin never changes while the process lives. A master list replaces another of
-//! the same cluster only if (generation, version) is higher, and that of another cluster only if it
-//! names ours as the one that it was restored from and its generation is higher: so a removed
-//! master cannot bring itself back and a fenced generation stays fenced. A job is obeyed only with
-//! the signature of a master in the master list over the very bytes that are run.
+//! The minion's configuration pins the fingerprint of the cluster's CA. The minion obeys only the
+//! masters in the newest master list that this CA has signed.
+//!
+//! **Invariants.** The pinned fingerprint never changes while the process runs. A master list
+//! replaces one of the same cluster only if its (generation, version) is higher. A list of another
+//! cluster is accepted only if that cluster was restored from ours and has a higher generation. So
+//! a removed master cannot add itself again, and a fenced generation stays fenced. A job runs only
+//! if a master in the list has signed exactly the bytes that are run.
 
 use crate::dir::KeptMasterList;
 use saltern_wire::crypto::{Fingerprint, PublicKey, SignatureError, Signed, Verified};
@@ -13,70 +16,73 @@ use saltern_wire::job::Job;
 use saltern_wire::master::{Certificate, MasterList, MasterRecord};
 use saltern_wire::{ClusterId, MasterId};
 
-/// Why a master list is refused.
+/// The reason why the minion rejects a master list.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum MasterListError {
-    /// The CA is not the pinned one.
+    /// The list comes from a CA other than the one pinned in the minion's configuration.
     #[error("it is signed by CA {found}, pinned is {pinned}")]
     Ca {
-        /// The fingerprint shown.
+        /// The fingerprint of the CA that came with the list.
         found: Fingerprint,
-        /// The fingerprint demanded.
+        /// The fingerprint in the minion's configuration.
         pinned: Fingerprint,
     },
-    /// The CA did not sign it.
+    /// The CA's signature on the list is invalid.
     #[error(transparent)]
     Signature(#[from] SignatureError),
-    /// It is of another cluster.
+    /// The list belongs to another cluster.
     #[error("it is of cluster {found}, this minion belongs to {expected}")]
     Cluster {
-        /// Its cluster.
+        /// The cluster that the list belongs to.
         found: ClusterId,
-        /// Ours.
+        /// The cluster that this minion belongs to.
         expected: ClusterId,
     },
 }
 
-/// Why a job is not obeyed.
+/// The reason why the minion does not trust a signed job.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum JobRefusal {
-    /// No master list yet: no master is obeyed.
+    /// The minion has no master list yet, so it trusts no master.
     #[error("the master list is not known yet")]
     NoMasterList,
-    /// The job's bytes are no job.
+    /// The signed bytes cannot be decoded as a job.
     #[error("it does not parse: {0}")]
     Malformed(String),
-    /// The signer is not in the master list.
+    /// The master named as the job's signer is not in the master list.
     #[error("it names master {0} as its signer, which is not in the master list")]
     Signer(MasterId),
-    /// The signer did not sign it.
+    /// The signature does not match the key of the master named as the job's signer.
     #[error("its signature is not that of master {0}")]
     Forged(MasterId),
-    /// It is of another cluster.
+    /// The job belongs to another cluster.
     #[error("it is of cluster {0}")]
     Cluster(ClusterId),
-    /// It was signed before a restore or recovery that fenced it.
+    /// The job was signed before the cluster was restored or recovered, so its generation is
+    /// fenced.
     #[error("it is of generation {found}, the lowest obeyed is {lowest}")]
     Generation {
-        /// Its generation.
+        /// The cluster generation in which the job was signed.
         found: u64,
-        /// Ours.
+        /// The generation of the minion's master list, which is the lowest that it accepts.
         lowest: u64,
     },
 }
 
-/// How a proven master stands in the master list.
+/// Whether a master with a valid certificate is in the minion's master list.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Place {
-    /// It is in it, with this very key.
+    /// The master is in the list, with the same key as in its certificate.
     Listed,
-    /// There is no master list yet; its certificate is all that is known.
+    /// The minion has no master list yet, so it can rely only on the master's certificate.
     FirstContact,
-    /// It is not in it, or with another key: it may be new, and has to bring a newer master list.
+    /// The master is not in the list, or is listed with another key. It may be a new master, in
+    /// which case it must present a newer list.
     Absent,
 }
 
-/// The trust of one minion.
+/// The minion's basis for trusting masters and jobs: the pinned CA fingerprint, and the newest
+/// master list that this CA has signed.
 #[derive(Debug, Clone)]
 pub struct Trust {
     pinned: Fingerprint,
@@ -85,12 +91,12 @@ pub struct Trust {
 }
 
 impl Trust {
-    /// Trusts the CA with this fingerprint.
+    /// Starts with no master list, and trusts the CA with the fingerprint `pinned`.
     pub fn new(pinned: Fingerprint) -> Self {
         Self { pinned, ca: None, master_list: None }
     }
 
-    /// What a master has to prove in the handshake.
+    /// Returns the CA, cluster and minimum generation that a master must prove in the handshake.
     pub fn expectation(&self) -> Expectation {
         Expectation {
             ca: self.pinned,
@@ -99,17 +105,21 @@ impl Trust {
         }
     }
 
-    /// The newest master list's generation.
+    /// Returns the cluster generation of the newest master list, or 0 if there is no list yet.
     pub fn generation(&self) -> u64 {
         self.master_list.as_ref().map_or(0, |master_list| master_list.generation)
     }
 
-    /// The newest master list.
+    /// Returns the newest verified master list, or `None` if there is none yet.
     pub fn master_list(&self) -> Option<&MasterList> {
         self.master_list.as_deref()
     }
 
-    /// Takes in a master list and gives it back to be kept if it is newer than what there was.
+    /// Verifies a master list, and adopts it if it is newer than the current one. Returns the list
+    /// for the caller to store on disk, or `None` if it is not newer.
+    ///
+    /// Fails if `ca` is not the pinned CA, the signature is invalid, or the list belongs to a
+    /// cluster that does not succeed ours.
     pub fn handle_master_list(
         &mut self,
         ca: PublicKey,
@@ -121,16 +131,13 @@ impl Trust {
         }
 
         let new = signed.verify(&ca)?;
-        if let Some(old) = &self.master_list {
-            if !new.replaces(old) {
-                if new.cluster != old.cluster {
-                    return Err(MasterListError::Cluster {
-                        found: new.cluster,
-                        expected: old.cluster,
-                    });
-                }
-                return Ok(None);
+        if let Some(old) = &self.master_list
+            && !new.replaces(old)
+        {
+            if new.cluster != old.cluster {
+                return Err(MasterListError::Cluster { found: new.cluster, expected: old.cluster });
             }
+            return Ok(None);
         }
 
         self.ca = Some(ca);
@@ -138,7 +145,8 @@ impl Trust {
         Ok(Some(KeptMasterList { ca, master_list: signed.clone() }))
     }
 
-    /// Where a master stands whose certificate the handshake checked.
+    /// Looks up a master in the master list. The handshake must already have verified
+    /// `certificate`.
     pub fn place(&self, certificate: &Certificate) -> Place {
         let Some(master_list) = &self.master_list else { return Place::FirstContact };
         match master_list.master(certificate.master) {
@@ -147,12 +155,16 @@ impl Trust {
         }
     }
 
-    /// All masters of the newest master list, in any state.
+    /// Returns all masters in the newest master list, whatever their state.
     pub fn masters(&self) -> impl Iterator<Item = &MasterRecord> {
         self.master_list.iter().flat_map(|master_list| master_list.masters.iter())
     }
 
-    /// Checks a job against the master list.
+    /// Verifies a signed job against the master list. `peeked` is the same job, decoded without
+    /// verification, and is used only to find the signer.
+    ///
+    /// Fails if there is no master list, the signer is unknown, the signature is invalid, or the
+    /// job belongs to another cluster or an older generation.
     pub fn check_job(
         &self,
         signed: &Signed<Job>,
@@ -160,8 +172,8 @@ impl Trust {
     ) -> Result<Verified<Job>, JobRefusal> {
         let Some(master_list) = &self.master_list else { return Err(JobRefusal::NoMasterList) };
 
-        // One that left is believed for what it took before: it reaches this minion through a
-        // master that is still one.
+        // A retired master is still a valid signer, for the jobs that it created before it left.
+        // Those jobs reach this minion through a current master.
         let Some(signer) = master_list.signer(peeked.master) else {
             return Err(JobRefusal::Signer(peeked.master));
         };

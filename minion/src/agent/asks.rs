@@ -1,4 +1,5 @@
-//! Answers the requests that the agent's own functions make of its state.
+//! Handles the requests that running functions send to the agent's loop, such as reporting a mine
+//! value or killing a job.
 
 use super::core::Core;
 use super::loop_handle::Ask;
@@ -7,15 +8,16 @@ use saltern_wire::JobId;
 use saltern_wire::testing::planted::{self, Planted};
 
 impl Core {
-    /// Answers what a function of the agent asks.
-    pub(super) fn handle_ask(&mut self, ask: Ask) {
+    /// Handles one request that a running function has sent to the agent's loop.
+    pub(super) fn handle_ask(&mut self, request: Ask) {
+        // A bug that tests can switch on: order mine reports by the wall clock, which may go back.
         if planted::is(Planted::MineByWallClock) {
             self.mine.count_from(self.io.clock.wall_unix_micros());
         }
 
-        // An asker that was ended meanwhile does not wait for its answer: failing to send one is no
-        // error.
-        match ask {
+        // Errors from sending a reply are ignored, because the requesting function may have been
+        // killed in the meantime.
+        match request {
             Ask::Report(values, waiter) => self.mine.report(values, Some(waiter)),
             Ask::ReportChanged(mut values) => {
                 values.retain(|(function, value)| {
@@ -44,21 +46,27 @@ impl Core {
         }
     }
 
+    /// Returns the descriptions of all running jobs. Prefers the executor's record, which includes
+    /// the supervisor's pid.
     fn running_works(&self) -> Vec<Work> {
-        let known = self.running.iter();
-        known
+        self.running
+            .iter()
             .filter_map(|(jid, running)| {
                 self.executor.started(*jid).or_else(|| running.work.clone())
             })
             .collect()
     }
 
+    /// Kills job `jid`, and returns the pid of the process that ran it (0 if unknown). Returns
+    /// `None` if the job is not running.
     fn kill(&mut self, jid: JobId) -> Result<Option<u32>, String> {
         self.calls.abandon_claim(jid);
 
         let Some(running) = self.running.get(&jid) else { return Ok(None) };
         let pid =
             self.executor.started(jid).or_else(|| running.work.clone()).map_or(0, |work| work.pid);
+
+        // A job that runs inside the agent has a cancellation token. Others belong to the executor.
         if let Some(token) = &running.token {
             token.cancel();
             return Ok(Some(pid));

@@ -1,8 +1,9 @@
-//! Calls to the master: what is asked next, what is on its way, and what an answer means.
+//! The agent's calls to its master. This module chooses the calls to send, tracks those in flight,
+//! and handles the responses.
 //!
-//! **Invariants.** A call's payload is queued again if the call gets no answer, is refused for now,
-//! or loses its session; every call is idempotent. After a refusal the minion backs off, longer
-//! each time, with full jitter.
+//! **Invariants.** Every call is idempotent. A call's payload is queued again if the call times
+//! out, is refused temporarily, or loses its session. After a refusal, the minion backs off
+//! exponentially, with full jitter.
 
 use super::core::Core;
 use super::relay::{Relayed, Waiting};
@@ -20,103 +21,120 @@ use saltern_wire::{JobId, fault_point};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// How long an answer is waited for: several elections. The time starts again whenever a slow, long
-/// message advances.
+/// The time that the minion waits for the master's response to a call, long enough for several Raft
+/// elections. The timer restarts whenever a long message makes progress on a slow link.
 const CALL_DEADLINE: Duration = Duration::from_secs(20);
 
-/// Return calls on their way at one time: one is being committed while others travel. More would
-/// only wait at the master.
+/// The maximum number of calls with job returns in flight. One call can be committed while the
+/// others are in transit. More calls would only queue at the master.
 const RETURN_CALLS_MAX: usize = 4;
 
-/// Calls of functions on their way at one time, besides reads of files. Their answers fill half of
-/// the master's send queue.
+/// The maximum number of calls in flight that the agent relays for running functions, not counting
+/// file reads. Their responses can fill half of the master's send queue.
 const RELAYED_CALLS_MAX: usize = 4;
 
-/// Jobs in one call of acceptance.
+/// The maximum number of jobs in one call that reports accepted jobs to the master.
 const ACCEPT_JOBS_MAX: usize = 1_000;
 
-/// Claims of slots in flight at one time. Each answer carries a job, so this bounds what a master
-/// queues for the session.
+/// The maximum number of claims for batch slots in flight. Each response contains a job, so this
+/// bounds the data that a master queues for the session.
 const CLAIM_CALLS_MAX: usize = 4;
 
-/// Pause before a slot is claimed again after an answer that the minion could not act on. Each
-/// claim costs a log entry.
+/// The pause before the minion claims a batch slot again, after a response that it could not act
+/// on. Each claim costs an entry in the Raft log.
 const CLAIM_AGAIN: Duration = Duration::from_secs(2);
 
-/// Longest wait after a refusal.
+/// The upper limit of the random backoff after the master refuses a call.
 const WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// First wait after a refusal; it doubles.
+/// The base of the backoff after the master refuses a call. The backoff doubles with each
+/// consecutive refusal.
 const WAIT_FIRST: Duration = Duration::from_millis(100);
 
-/// How long a master may go without taking one call, refusing or ignoring all, before another is
-/// tried: several elections. Minions spread over half as long again.
+/// The time for which a master may refuse or ignore every call before the minion tries another
+/// master. It is long enough for several Raft elections. Each minion adds up to 50 % at random, so
+/// that they do not all leave at once.
 const REFUSED_PATIENCE: Duration = Duration::from_secs(20);
 
-/// Refusals in a row that say something about a master. A call that was not answered at all counts
-/// as so many.
+/// The minimum number of consecutive refused calls before the minion considers its master unusable.
+/// A single call that times out counts as this many refusals.
 const REFUSALS_MIN: u32 = 3;
 
-/// What a call is about.
+/// The kind of a call to the master, with the data needed to handle its response or to retry it.
 enum Purpose {
+    /// A report that the minion has accepted these jobs.
     Accept(Vec<JobId>),
+    /// A claim for a slot in this batched job.
     Claim(JobId),
+    /// A delivery of job returns, and the flow-control allowance that it was charged to.
     Return(Flight, InFlight),
+    /// A report of the grains that have this digest.
     Facts([u8; 32]),
+    /// A report of mine values, identified by function name and stamp.
     Mine(Vec<(String, MineStamp)>),
+    /// A call that the agent relays for a running function.
     Relayed(Relayed),
 }
 
+/// A call that has been sent to the master and awaits its response.
 struct OnTheWay {
     purpose: Purpose,
     expires: Duration,
 }
 
-/// The calls of one agent.
+/// The agent's calls in flight to its master, and its backoff after refused calls.
 #[derive(Default)]
 pub(super) struct Calls {
+    /// The sequence number of the latest call.
     sequence: u64,
+    /// The calls that await a response, by sequence number.
     on_the_way: BTreeMap<u64, OnTheWay>,
-    /// How many bytes of returns may go.
+    /// The flow control that limits how many bytes of job returns may be sent.
     credit: Credit,
+    /// The calls of running functions that have not been sent yet.
     pub(super) relayed: Waiting,
+    /// The end of the current backoff. No call is sent before this time.
     not_before: Duration,
+    /// The earliest time at which batch slots may be claimed again.
     claims_not_before: Duration,
+    /// The number of consecutive calls that the master has refused.
     refusals: u32,
-    /// Nothing was taken since, and until when that is borne.
+    /// The time since which the master has refused every call, and the time at which the minion
+    /// gives up on that master. `None` if the master is accepting calls.
     refused: Option<(Duration, Duration)>,
 }
 
 impl Calls {
-    /// When something is due: a call runs out, or waiting after a refusal ends.
+    /// Returns the next time at which a call times out, a backoff ends, or the minion should give
+    /// up on a master that refuses its calls.
     pub(super) fn deadline(&self, now: Duration) -> Option<Duration> {
-        let calls = self.on_the_way.values().map(|call| call.expires).min();
-        let wait = (self.not_before > now).then_some(self.not_before);
-        let claims = (self.claims_not_before > now).then_some(self.claims_not_before);
-        let refused =
+        let first_timeout = self.on_the_way.values().map(|call| call.expires).min();
+        let backoff_end = (self.not_before > now).then_some(self.not_before);
+        let claim_pause_end = (self.claims_not_before > now).then_some(self.claims_not_before);
+        let give_up_at =
             self.refused.filter(|_| self.refusals >= REFUSALS_MIN).map(|(_, until)| until);
-        calls
+        first_timeout
             .into_iter()
             .chain(self.relayed.deadline())
-            .chain(wait)
-            .chain(claims)
-            .chain(refused)
+            .chain(backoff_end)
+            .chain(claim_pause_end)
+            .chain(give_up_at)
             .min()
     }
 
-    /// Ignores the answer to the claim of `jid` that is in flight, if there is one. The slot is
-    /// then claimed again.
+    /// Discards the in-flight claim for a slot of the batched job `jid`, if there is one. Its
+    /// response is then ignored, and the slot is claimed again.
     ///
-    /// A kill comes through the fan-out and can overtake a confirmation on the session, which would
-    /// start the job after the kill found nothing to stop. The answer to a new claim knows of the
-    /// kill.
+    /// This is needed when the job is killed. The kill arrives over the fan-out and can overtake
+    /// the slot's confirmation on the session. That confirmation would start the job after the kill
+    /// had found nothing to stop. The response to a new claim takes the kill into account.
     pub(super) fn abandon_claim(&mut self, jid: JobId) {
         self.on_the_way
             .retain(|_, call| !matches!(call.purpose, Purpose::Claim(claimed) if claimed == jid));
     }
 
-    /// Restarts the time of every call: the call or its answer may be the long message that is
-    /// advancing, or wait behind it.
+    /// Restarts the timeout of every call, because a long message is making slow progress on the
+    /// link. Any call or its response may be that message, or be queued behind it.
     pub(super) fn handle_congestion(&mut self, now: Duration) {
         for call in self.on_the_way.values_mut() {
             call.expires = now + CALL_DEADLINE;
@@ -127,7 +145,8 @@ impl Calls {
         self.relayed.renew(now);
     }
 
-    /// Takes the oldest call of a function for which there is room.
+    /// Takes the oldest queued call of a running function that may be sent now. File reads and
+    /// other calls have separate limits on how many may be in flight.
     fn next_relayed(&mut self) -> Option<Relayed> {
         let reads =
             self.has(|purpose| matches!(purpose, Purpose::Relayed(relayed) if relayed.is_read()));
@@ -139,17 +158,19 @@ impl Calls {
         })
     }
 
-    fn has(&self, of: impl Fn(&Purpose) -> bool) -> usize {
-        self.on_the_way.values().filter(|call| of(&call.purpose)).count()
+    /// Returns the number of calls in flight whose purpose satisfies `predicate`.
+    fn has(&self, predicate: impl Fn(&Purpose) -> bool) -> usize {
+        self.on_the_way.values().filter(|call| predicate(&call.purpose)).count()
     }
 }
 
 impl Core {
-    /// The calls that may go now. Call it only while attached to a master that is obeyed.
+    /// Returns the messages with all calls that may be sent to the master now. Must be called only
+    /// while attached to a trusted master.
     ///
-    /// Large returns and the calls of functions wait until the minion has `subscribed` to that
-    /// master's fan-out. On a slow link they would fill the queue and make the handshake of the
-    /// subscription time out.
+    /// Large returns and the calls of running functions are held back until the minion has
+    /// `subscribed` to the master's fan-out. On a slow link, they would fill the queue and make the
+    /// subscription's handshake time out.
     pub(super) fn next_calls(&mut self, subscribed: bool, now: Duration) -> Vec<ToMaster> {
         let mut messages = Vec::new();
         let Some(KeyStatus::Accepted { ordinal }) = self.standing else { return messages };
@@ -157,6 +178,7 @@ impl Core {
             return messages;
         }
 
+        // Report newly accepted jobs, with one such call in flight at a time.
         if !self.to_accept.is_empty()
             && self.calls.has(|purpose| matches!(purpose, Purpose::Accept(_))) == 0
         {
@@ -170,6 +192,8 @@ impl Core {
         }
 
         self.next_returns(&mut messages, subscribed, now);
+
+        // Report mine values, also with one call in flight at a time.
         if self.calls.has(|purpose| matches!(purpose, Purpose::Mine(_))) == 0
             && let Some(reports) = self.mine.next_call()
         {
@@ -185,29 +209,34 @@ impl Core {
         messages
     }
 
-    /// Claims the slots of the oldest batched jobs that have no claim in flight.
+    /// Adds calls to `messages` that claim slots for the oldest batched jobs that have no claim in
+    /// flight.
     fn next_claims(&mut self, messages: &mut Vec<ToMaster>, now: Duration) {
         if self.to_claim.is_empty() || now < self.calls.claims_not_before {
             return;
         }
 
         let in_flight = self.calls.has(|purpose| matches!(purpose, Purpose::Claim(_)));
-        let is_unasked = |jid: &JobId| {
-            self.calls.has(|purpose| matches!(purpose, Purpose::Claim(asked) if asked == jid)) == 0
+        let is_unclaimed = |jid: &JobId| {
+            self.calls.has(|purpose| matches!(purpose, Purpose::Claim(claimed) if claimed == jid))
+                == 0
         };
-        let unasked = self.to_claim.iter().copied().filter(is_unasked);
-        let jids: Vec<JobId> = unasked.take(CLAIM_CALLS_MAX.saturating_sub(in_flight)).collect();
+        let unclaimed = self.to_claim.iter().copied().filter(is_unclaimed);
+        let jids: Vec<JobId> = unclaimed.take(CLAIM_CALLS_MAX.saturating_sub(in_flight)).collect();
 
         for jid in jids {
             messages.push(self.call(Call::ClaimSlot(jid), Purpose::Claim(jid), now));
         }
     }
 
-    /// Starts or gives up a batched job, according to the masters' answer to its claim.
+    /// Starts or abandons the batched job `jid`, according to the masters' verdict on its slot.
     fn handle_slot(&mut self, jid: JobId, verdict: &SlotVerdict) {
         fault_point!("job.accept.after");
         if *verdict == SlotVerdict::Denied {
-            tracing::warn!(%jid, "did not start a batched job: its slot has expired, or the job was ended");
+            tracing::warn!(
+                %jid,
+                "did not start a batched job: its slot has expired, or the job was ended"
+            );
         }
 
         self.to_claim.remove(&jid);
@@ -224,13 +253,14 @@ impl Core {
         self.calls.claims_not_before = self.io.clock.monotonic() + CLAIM_AGAIN;
     }
 
-    /// Calls with returns, as far as the master lets them; what it does not, it is asked for.
+    /// Adds calls with job returns to `messages`, as far as flow control allows. If some returns do
+    /// not fit, requests more credit from the master.
     fn next_returns(&mut self, messages: &mut Vec<ToMaster>, subscribed: bool, now: Duration) {
         while self.calls.has(|purpose| matches!(purpose, Purpose::Return(..))) < RETURN_CALLS_MAX {
             let delivery = &mut self.delivery;
             let outbox = &mut self.outbox;
-            let load = |jid, room| {
-                if !outbox.fits(jid, room) {
+            let load = |jid, bytes_max| {
+                if !outbox.fits(jid, bytes_max) {
                     return Loaded::Large;
                 }
                 outbox.load(jid).map(Loaded::Parts).unwrap_or_else(|error| {
@@ -242,9 +272,9 @@ impl Core {
             let Some((parts, flight)) = delivery.next_call(self.calls.credit.room(), load) else {
                 if subscribed && self.delivery.is_short() {
                     let bytes = self.waiting_bytes();
-                    messages.extend(
-                        self.calls.credit.want(bytes).map(|bytes| ToMaster::Want { bytes }),
-                    );
+                    if let Some(bytes) = self.calls.credit.want(bytes) {
+                        messages.push(ToMaster::Want { bytes });
+                    }
                 }
                 return;
             };
@@ -255,12 +285,13 @@ impl Core {
         }
     }
 
-    /// What the outcomes weigh that are in no call, or a little more.
+    /// Returns the size in bytes of the job outcomes that are not in flight yet. The estimate may
+    /// be slightly too high.
     fn waiting_bytes(&self) -> u64 {
         let bytes = self.outbox.bytes().saturating_add(self.delivery.memory_bytes() as u64);
         let parts = self.delivery.len() as u64 + bytes / RETURN_PART_BYTES_MAX as u64;
 
-        let under_way = self.calls.on_the_way.values().filter_map(|call| match &call.purpose {
+        let in_flight = self.calls.on_the_way.values().filter_map(|call| match &call.purpose {
             Purpose::Return(flight, _) => Some(flight.bytes as u64),
             Purpose::Accept(_)
             | Purpose::Claim(_)
@@ -268,19 +299,21 @@ impl Core {
             | Purpose::Mine(_)
             | Purpose::Relayed(_) => None,
         });
-        (bytes + parts * RETURN_PART_OVERHEAD_BYTES as u64).saturating_sub(under_way.sum())
+        (bytes + parts * RETURN_PART_OVERHEAD_BYTES as u64).saturating_sub(in_flight.sum())
     }
 
-    /// The master has granted its fan-out.
+    /// Records that the master has granted access to its fan-out. A master that has sent no credit
+    /// for returns by then does not use flow control.
     pub(super) fn handle_grant(&mut self) {
         self.calls.credit.handle_grant();
     }
 
-    /// The master gives credit for returns.
+    /// Records that the master allows the minion to send `bytes` bytes of job returns.
     pub(super) fn handle_credit(&mut self, bytes: u64) {
         self.calls.credit.handle_credit(bytes);
     }
 
+    /// Registers `call` as in flight under a new sequence number, and returns the message to send.
     fn call(&mut self, call: Call, purpose: Purpose, now: Duration) -> ToMaster {
         self.calls.sequence += 1;
         let sequence = self.calls.sequence;
@@ -288,21 +321,23 @@ impl Core {
         ToMaster::Call { sequence, deadline_ms: cast::millis(CALL_DEADLINE), call }
     }
 
-    /// The session ended: nothing on its way has an answer any more.
+    /// Queues all calls in flight again after the session has ended, and resets the backoff and the
+    /// flow control.
     pub(super) fn handle_session_over(&mut self) {
-        // Newest first, because each goes to the front of its queue: the parts of a file keep their
-        // order.
+        // Go from newest to oldest, because each call is put at the front of its queue. This keeps
+        // the parts of a file in order.
         for call in std::mem::take(&mut self.calls.on_the_way).into_values().rev() {
             self.handle_unanswered(call.purpose);
         }
 
-        (self.calls.not_before, self.calls.refusals, self.calls.refused) =
-            (Duration::ZERO, 0, None);
+        self.calls.not_before = Duration::ZERO;
+        self.calls.refusals = 0;
+        self.calls.refused = None;
         self.calls.credit = Credit::default();
     }
 
-    /// For how long the master has taken no call, once that is too long. Asked again after another
-    /// while.
+    /// Checks whether the master has refused or ignored all calls for too long. If so, returns for
+    /// how long, and postpones the next such report by another timeout period.
     pub(super) fn poll_refused(&mut self, now: Duration) -> Option<Duration> {
         let (since, until) = self.calls.refused?;
         if now < until || self.calls.refusals < REFUSALS_MIN {
@@ -312,9 +347,9 @@ impl Core {
         Some(now.saturating_sub(since))
     }
 
-    /// Gives up calls whose time is over.
+    /// Abandons the calls that have timed out, queues their payloads again, and backs off.
     pub(super) fn poll_calls(&mut self, now: Duration) {
-        let over: Vec<u64> = self
+        let expired: Vec<u64> = self
             .calls
             .on_the_way
             .iter()
@@ -322,12 +357,13 @@ impl Core {
             .map(|(sequence, _)| *sequence)
             .collect();
 
-        for sequence in over {
+        for sequence in expired {
             if let Some(call) = self.calls.on_the_way.remove(&sequence) {
                 self.handle_unanswered(call.purpose);
                 self.wait(now, None);
                 self.calls.refusals = self.calls.refusals.max(REFUSALS_MIN);
-                // Its deadline is as long as the patience: no more of it is due.
+                // The call's timeout is as long as the time allowed to a refusing master, so give
+                // up on this master now.
                 self.calls.refused = Some((call.expires.saturating_sub(CALL_DEADLINE), now));
             }
         }
@@ -335,10 +371,10 @@ impl Core {
         self.calls.relayed.poll(now);
     }
 
-    /// What a call carried waits again.
+    /// Queues the payload of a failed call again.
     fn handle_unanswered(&mut self, purpose: Purpose) {
         match purpose {
-            // They are still in `to_accept` or `to_claim`.
+            // The jobs are still in `to_accept` or `to_claim`.
             Purpose::Accept(_) | Purpose::Claim(_) => {}
             Purpose::Return(flight, charge) => {
                 self.calls.credit.handle_over(charge);
@@ -350,39 +386,43 @@ impl Core {
         }
     }
 
-    /// No calls for a while: what the master asked for, or a jittered time that grows with each
-    /// refusal in a row.
-    fn wait(&mut self, now: Duration, asked: Option<Duration>) {
+    /// Records a refused call and pauses all calls. The pause is a random time that grows with each
+    /// consecutive refusal, or the master's `retry_after` if that is longer.
+    fn wait(&mut self, now: Duration, retry_after: Option<Duration>) {
         self.calls.refusals = self.calls.refusals.saturating_add(1);
+
+        // The first refusal starts the timer for giving up on this master.
         if self.calls.refused.is_none() {
             let random = u64::from_be_bytes(draw(self.io.entropy.as_ref()));
             self.calls.refused =
                 Some((now, now + REFUSED_PATIENCE + jittered(REFUSED_PATIENCE / 2, random)));
         }
 
-        let most = WAIT_FIRST.saturating_mul(1 << self.calls.refusals.min(10)).min(WAIT_MAX);
+        let jitter_max = WAIT_FIRST.saturating_mul(1 << self.calls.refusals.min(10)).min(WAIT_MAX);
         let random = u64::from_be_bytes(draw(self.io.entropy.as_ref()));
 
-        // Never at once: an answer that refuses at once would be asked for in a tight loop.
-        let own = WAIT_FIRST / 2 + jittered(most, random);
-        self.calls.not_before = now + asked.map_or(own, |asked| asked.max(own));
+        // Always wait a minimum time. Otherwise an immediate refusal could cause a tight loop.
+        let backoff = WAIT_FIRST / 2 + jittered(jitter_max, random);
+        self.calls.not_before =
+            now + retry_after.map_or(backoff, |retry_after| retry_after.max(backoff));
     }
 
-    /// The master answered a call.
+    /// Handles the master's reply to the call with the number `sequence`.
     pub(super) fn handle_reply(
         &mut self,
         sequence: u64,
         result: Result<Answer, CallError>,
         now: Duration,
     ) {
-        // An answer that came after its deadline: what it was about was asked again.
+        // Ignore a reply to a call that has timed out. Its payload has already been queued again.
         let Some(OnTheWay { purpose, .. }) = self.calls.on_the_way.remove(&sequence) else {
             return;
         };
 
         match result {
             Ok(answer) => {
-                (self.calls.refusals, self.calls.refused) = (0, None);
+                self.calls.refusals = 0;
+                self.calls.refused = None;
                 self.handle_answer(purpose, answer);
             }
             Err(CallError::Invalid(reason)) => {
@@ -401,6 +441,8 @@ impl Core {
         }
     }
 
+    /// Applies the master's successful response to a call. If the response has the wrong type,
+    /// queues the call's payload again.
     fn handle_answer(&mut self, purpose: Purpose, answer: Answer) {
         match (purpose, answer) {
             (Purpose::Accept(jids), Answer::Done) => {
@@ -430,14 +472,15 @@ impl Core {
         }
     }
 
+    /// Handles a call that the master has rejected permanently, for the given `reason`.
     fn handle_invalid(&mut self, purpose: Purpose, reason: &str) {
         match purpose {
             Purpose::Accept(jids) => {
                 tracing::warn!(reason, "the master refused the report of accepted jobs");
                 self.to_accept.retain(|jid| !jids.contains(jid));
             }
-            // An earlier claim may have been committed, so the minion cannot give up without a
-            // verdict.
+            // An earlier claim may have been committed, so the minion must keep claiming until it
+            // gets a verdict.
             Purpose::Claim(jid) => {
                 tracing::warn!(%jid, reason, "the master refused the claim of a slot");
                 self.delay_claims();

@@ -1,12 +1,12 @@
-//! One attached master: both halves of the session and the subscription to its fan-out, as one
-//! stream of events.
+//! The minion's connection to one master. It merges the session and the subscription to the
+//! master's fan-out into one stream of events.
 //!
-//! A session's sending half is not cancel safe, so a task of its own owns it, fed through a bounded
-//! queue. A master that does not drain the queue is as good as gone. Dropping the connection ends
-//! the task and closes everything.
+//! The sending half of a session is not cancel safe, so a separate task owns it and reads from a
+//! bounded queue. If that queue fills up, the master is treated as lost. Dropping the connection
+//! ends the task and closes all sockets.
 //!
 //! If the subscription cannot be opened, the connection reports that to the master, which then
-//! sends jobs and keepalives through the session. The connection keeps trying to subscribe, so the
+//! sends jobs and keepalives through the session. The connection keeps trying to subscribe. The
 //! rest of the agent sees the same events in both cases.
 
 use super::subscription::Subscription;
@@ -27,67 +27,73 @@ use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 
-/// Messages that wait to be sent: calls in flight are bounded far below it, so a full queue means
-/// that nothing drains it.
+/// The capacity of the queue of messages to the master. Far fewer calls can be in flight, so a full
+/// queue means that the master has stopped reading.
 const OUTGOING_MAX: usize = 256;
 
-/// Messages held back until the master has shown that it is in the master list.
+/// The maximum number of a master's messages that are held back until the master has proven that it
+/// is in the master list.
 const HELD_MAX: usize = OFFERS_HELD_MAX + 64;
 
-/// With so many messages held back, further offers are dropped: a master offers a job again until
-/// the minion accepts it.
+/// The number of held-back messages from which further job offers are dropped. This is safe,
+/// because a master repeats an offer until the minion accepts the job.
 const OFFERS_HELD_MAX: usize = 128;
 
-/// What happens on a connection.
+/// An event on the minion's connection to a master.
 pub(super) enum Event {
-    /// The master says something.
+    /// A message for this minion has arrived on the session.
     Session(Box<ToMinion>),
     /// Another chunk of a long message has arrived on the session.
     Progress,
-    /// The master says something to everyone.
+    /// A broadcast from the master to all its minions has arrived.
     Broadcast(Box<Broadcast>),
-    /// The master's broadcasts arrive from now on, over the fan-out or through the session.
+    /// The minion now receives the master's broadcasts, over the fan-out or through the session.
     Subscribed,
-    /// It is over.
+    /// The connection has failed, for the given reason.
     Lost(String),
 }
 
+/// The status of the subscription to a master's fan-out.
 enum FanoutState {
     None,
     Opening(BoxFuture<'static, Result<Subscriber, TransportError>>),
     Open(Box<Subscriber>),
 }
 
-/// An attached master.
+/// The minion's connection to one master: the two-way session, and the subscription to the master's
+/// broadcasts (its fan-out).
 pub(super) struct Connection {
-    /// Where it was dialled.
+    /// The address at which the minion dialled the master.
     pub(super) address: Address,
-    /// Who it is.
+    /// The master's verified certificate.
     pub(super) certificate: Verified<Certificate>,
-    /// The CA that says so.
+    /// The public key of the CA that signed the master's certificate.
     pub(super) ca: PublicKey,
-    /// What this agent last told it of itself.
+    /// The last status report that the agent sent to this master.
     pub(super) reported: AgentReport,
-    /// Its signs of life.
+    /// The tracker of the master's signs of life.
     pub(super) vitals: Vitals,
-    /// Until when it has to have shown that it is in the master list; `None` once it has.
+    /// The deadline by which the master must prove that it is in the master list. `None` once it
+    /// has done so.
     pub(super) admit_by: Option<Duration>,
-    /// What it said before.
+    /// The messages that the master sent before it proved that it is in the master list.
     held: Vec<ToMinion>,
     receiver: SessionReceiver,
     outgoing: mpsc::Sender<ToMaster>,
+    /// The channel on which the sending task reports why the session broke.
     broken: oneshot::Receiver<String>,
     fanout: FanoutState,
     /// The attempts to subscribe, until one succeeds.
     subscription: Option<Subscription>,
     /// Whether the master has confirmed that it sends its broadcasts through the session.
     session_delivery: bool,
+    /// The fan-out keys that arrived while the subscription was still being opened.
     rekeys: Vec<FanoutKey>,
     _writer: DropGuard,
 }
 
 impl Connection {
-    /// Takes over an open session.
+    /// Wraps an open session, and spawns the task that sends its messages.
     pub(super) fn new(
         session: Session,
         address: Address,
@@ -96,9 +102,9 @@ impl Connection {
         tasks: &TaskTracker,
     ) -> Self {
         let (outgoing, queue) = mpsc::channel(OUTGOING_MAX);
-        let (tell, broken) = oneshot::channel();
+        let (error_sender, broken) = oneshot::channel();
         let token = CancellationToken::new();
-        tasks.spawn(write(session.sender, queue, tell, token.clone()));
+        tasks.spawn(write(session.sender, queue, error_sender, token.clone()));
 
         Self {
             address,
@@ -119,12 +125,14 @@ impl Connection {
         }
     }
 
-    /// Queues a message; `false` if the master does not drain its queue.
+    /// Queues a message for the master. Returns `false` if the queue is full or the sending task
+    /// has ended.
     pub(super) fn send(&mut self, message: ToMaster) -> bool {
         self.outgoing.try_send(message).is_ok()
     }
 
-    /// Holds a message back until the master is admitted; `false` if that is too many.
+    /// Holds back a message until the master has proven that it is in the master list. Returns
+    /// `false` if too many messages are held.
     pub(super) fn hold(&mut self, message: ToMinion) -> bool {
         if self.held.len() < OFFERS_HELD_MAX || !matches!(message, ToMinion::Offer(_)) {
             self.held.push(message);
@@ -132,13 +140,14 @@ impl Connection {
         self.held.len() <= HELD_MAX
     }
 
-    /// The master is admitted: gives back what it said before.
+    /// Marks the master as trusted, and returns the messages that were held back until now.
     pub(super) fn admit(&mut self) -> Vec<ToMinion> {
         self.admit_by = None;
         std::mem::take(&mut self.held)
     }
 
-    /// Tells the master what the agent says of itself, if that has changed.
+    /// Sends the agent's status report to the master, if it differs from the last one sent. Adds
+    /// this connection's fan-out error to the report.
     pub(super) fn report(&mut self, report: &AgentReport) {
         let report =
             AgentReport { fanout_error: self.fanout_error().map(str::to_owned), ..report.clone() };
@@ -147,7 +156,8 @@ impl Connection {
         }
     }
 
-    /// Subscribes with a grant, in place of an earlier subscription.
+    /// Starts subscribing to the master's fan-out with the access in `grant`. Replaces any earlier
+    /// subscription.
     pub(super) fn subscribe(&mut self, mut grant: Grant, publish_port: &PublishPort, io: &Io) {
         grant.address = publish_port.fanout_address(&self.address, grant.address.port());
         let subscription = Subscription::new(grant, self.certificate.public_key, io.clone());
@@ -157,13 +167,14 @@ impl Connection {
         self.subscription = Some(subscription);
     }
 
-    /// Returns why the fan-out cannot be reached, while that is so.
+    /// Returns the reason why the master's fan-out is unreachable, or `None` if no attempt to
+    /// subscribe is failing.
     fn fanout_error(&self) -> Option<&str> {
         self.subscription.as_ref()?.error()
     }
 
-    /// Asks the master for delivery through the session, and schedules the next attempt to
-    /// subscribe.
+    /// Handles a failed attempt to subscribe to the fan-out. Schedules the next attempt, and
+    /// requests that the master send its broadcasts through the session.
     fn handle_subscribe_error(&mut self, error: &TransportError) {
         self.fanout = FanoutState::None;
         let Some(subscription) = &mut self.subscription else { return };
@@ -172,14 +183,20 @@ impl Connection {
         subscription.handle_failure(error, newest_key);
         self.fanout = FanoutState::Opening(subscription.attempt());
 
-        // The agent reports only on its primary session, and this one may still be about to take
-        // over.
+        // Report the error from here. The agent reports only on its primary session, and this
+        // session may not have become the primary one yet.
         self.report(&self.reported.clone());
     }
 
-    /// Turns a message of the session into an event. A keepalive in the session takes the place of
-    /// one on the fan-out.
+    /// Converts a session message into an event.
+    ///
+    /// While the fan-out is unreachable, keepalives arrive through the session. The first one
+    /// confirms this fallback and yields `Subscribed`. Later ones are treated as broadcasts.
     fn event_of(&mut self, message: ToMinion) -> Event {
+        #[expect(
+            clippy::wildcard_enum_match_arm,
+            reason = "every message other than a keepalive is passed on unchanged"
+        )]
         match message {
             ToMinion::Keepalive(keepalive) if self.fanout_error().is_some() => {
                 if std::mem::replace(&mut self.session_delivery, true) {
@@ -192,7 +209,8 @@ impl Connection {
         }
     }
 
-    /// Takes a new fan-out key.
+    /// Installs a new key for decrypting the master's broadcasts. If the subscription is still
+    /// being opened, the key is installed once it is open.
     pub(super) fn rekey(&mut self, key: FanoutKey) {
         match &mut self.fanout {
             FanoutState::Open(subscriber) => subscriber.rekey(key),
@@ -201,7 +219,7 @@ impl Connection {
         }
     }
 
-    /// Frames of the current subscription that were refused.
+    /// Returns the counts of frames that the current fan-out subscription has rejected.
     pub(super) fn frames_refused(&self) -> RefusedFrames {
         match &self.fanout {
             FanoutState::Open(subscriber) => subscriber.refused(),
@@ -217,7 +235,7 @@ impl Connection {
         }
     }
 
-    /// The next event. Cancel safe.
+    /// Waits for the next event on the connection. Cancel safe.
     pub(super) async fn next(&mut self) -> Event {
         if self.session_delivery {
             self.vitals.waive_keepalive();
@@ -230,38 +248,54 @@ impl Connection {
         }
     }
 
-    /// Waits until something happens. Returns `None` if the agent need not know of it. Cancel safe.
+    /// Waits for activity on the session or the fan-out. Returns `None` after a failed attempt to
+    /// subscribe, which the connection handles by itself. Cancel safe.
     async fn step(&mut self) -> Option<Event> {
+        /// The result of waiting on the fan-out.
+        enum FanoutActivity<B> {
+            /// An attempt to subscribe has finished.
+            Opened(Result<Box<Subscriber>, TransportError>),
+            /// The open subscription has yielded a broadcast or an error.
+            Received(B),
+        }
+
         let fanout = &mut self.fanout;
-        let fanout_event = async {
+        let fanout_activity = async {
             match fanout {
                 FanoutState::None => std::future::pending().await,
-                FanoutState::Opening(opening) => Err(opening.await),
-                FanoutState::Open(subscriber) => Ok(subscriber.recv().await),
+                FanoutState::Opening(opening) => {
+                    FanoutActivity::Opened(opening.await.map(Box::new))
+                }
+                FanoutState::Open(subscriber) => FanoutActivity::Received(subscriber.recv().await),
             }
         };
 
         let event = tokio::select! {
             biased;
-            cause = &mut self.broken => Event::Lost(cause.unwrap_or_else(|_| "the sending task is gone".into())),
+            reason = &mut self.broken => {
+                Event::Lost(reason.unwrap_or_else(|_| "the sending task is gone".into()))
+            }
             message = self.receiver.recv_or_progress() => match message {
                 Ok(Received::Message(message)) => self.event_of(message),
                 Ok(Received::Progress) => Event::Progress,
                 Err(error) => Event::Lost(error.to_string()),
             },
-            event = fanout_event => match event {
-                Ok(Ok(broadcast)) => Event::Broadcast(Box::new(broadcast)),
-                Ok(Err(error)) => Event::Lost(format!("fan-out: {error}")),
-                Err(Ok(mut subscriber)) => {
-                    self.rekeys.drain(..).for_each(|key| subscriber.rekey(key));
-                    self.fanout = FanoutState::Open(Box::new(subscriber));
+            activity = fanout_activity => match activity {
+                FanoutActivity::Received(Ok(broadcast)) => Event::Broadcast(Box::new(broadcast)),
+                FanoutActivity::Received(Err(error)) => Event::Lost(format!("fan-out: {error}")),
+                FanoutActivity::Opened(Ok(mut subscriber)) => {
+                    // Install the keys that arrived while the subscription was being opened.
+                    for key in self.rekeys.drain(..) {
+                        subscriber.rekey(key);
+                    }
+                    self.fanout = FanoutState::Open(subscriber);
                     self.session_delivery = false;
                     if let Some(subscription) = self.subscription.take() {
                         subscription.handle_success();
                     }
                     Event::Subscribed
                 }
-                Err(Err(error)) => {
+                FanoutActivity::Opened(Err(error)) => {
                     self.handle_subscribe_error(&error);
                     return None;
                 }
@@ -272,21 +306,21 @@ impl Connection {
     }
 }
 
-/// The task that owns a session's sending half. Ends when the connection is dropped or the session
-/// broke.
+/// Sends the messages from `queue` over the session, until `token` is cancelled or the session
+/// breaks. Reports the reason for a break to `error_sender`.
 async fn write(
     mut sender: SessionSender,
     mut queue: mpsc::Receiver<ToMaster>,
-    broken: oneshot::Sender<String>,
+    error_sender: oneshot::Sender<String>,
     token: CancellationToken,
 ) {
-    let work = async {
+    let send_all = async {
         while let Some(message) = queue.recv().await {
             match sender.send(&message).await {
                 Ok(()) => {}
                 Err(error @ saltern_pubsub::channel::SessionError::Large { .. }) => {
-                    // Nothing was sent and the session goes on; the call in it runs into its
-                    // deadline.
+                    // The oversized message was not sent, but the session is still usable. The call
+                    // in the message will time out.
                     tracing::error!(%error, "a message was not sent");
                 }
                 Err(error) => return Some(error.to_string()),
@@ -298,10 +332,10 @@ async fn write(
     tokio::select! {
         biased;
         () = token.cancelled() => {}
-        cause = work => {
-            if let Some(cause) = cause {
-                // The connection may have been dropped meanwhile.
-                let _ = broken.send(cause);
+        reason = send_all => {
+            if let Some(reason) = reason {
+                // The connection may have been dropped in the meantime.
+                let _ = error_sender.send(reason);
             }
         }
     }

@@ -1,8 +1,9 @@
-//! The agent's state, which one loop owns, and how it carries out what the rules decide.
+//! The agent's state, and the code that carries out the decisions of the job rules. The agent's
+//! loop owns this state.
 //!
-//! Nothing here waits: what takes time becomes a future in [`Core::work`] or a call on its way, and
-//! comes back through the loop. Disk calls block for the time of an fsync; a minion journals a
-//! handful of jobs a second.
+//! No method here awaits anything. A slow operation becomes a future in [`AgentCore::futures`] or a
+//! call to the master, and its result comes back through the loop. Disk operations do block for the
+//! duration of an fsync. That is acceptable, because a minion journals only a few jobs per second.
 
 use super::calls::Calls;
 use super::facts::Facts;
@@ -44,48 +45,50 @@ use tokio_util::sync::CancellationToken;
 /// The file in the data directory that records which masters answered at which address.
 const ROUTES_FILE: &str = "routes";
 
-/// How often jobs are looked after whose supervisors an earlier agent started: nothing tells of
-/// their end.
+/// The interval for polling adopted jobs, whose supervisors were started by an earlier agent
+/// process. This agent gets no notification when they end.
 const ADOPTED_POLL: Duration = Duration::from_millis(250);
 
-/// Shortest time between two checks of the data directory while no job comes. The loop is not woken
-/// for them.
+/// The minimum time between two checks of the data directory while no job arrives. The loop does
+/// not wake up just for these checks.
 const CHECK_DIR_EVERY: Duration = Duration::from_secs(5);
 
-/// How often the masters hear how far a run has come. A shorter run tells nothing.
+/// The interval for reporting the progress of a state run to the masters. A shorter run reports no
+/// progress.
 const PROGRESS_EVERY: Duration = Duration::from_secs(1);
 
-/// The part of its ping interval by which a minion's own may be shorter.
+/// The divisor for the jitter of the ping interval. A minion shortens its interval by a random
+/// amount of up to a quarter.
 const PING_SPREAD: u32 = 4;
 
-/// Bytes of outcomes of pure functions that may wait in memory. Beyond it pure jobs are refused
-/// until some are committed.
+/// The maximum number of bytes of uncommitted outcomes held in memory. Above this limit, pure jobs
+/// (those without side effects) are refused until some outcomes are committed.
 const MEMORY_BYTES_MAX: usize = 32 * 1024 * 1024;
 
-/// What a future of [`Core::work`] came to.
+/// The result of a future that the agent's loop has run to completion.
 pub(super) enum Done {
-    /// A pure job has its outcome.
+    /// The outcome of a pure job, which has no side effects and is not in the journal.
     Pure(JobId, Outcome),
-    /// A journalled job that the agent carries out has its outcome.
+    /// The outcome of a journalled job that ran inside the agent's process.
     Inside(JobId, Outcome),
-    /// Something that reports by itself is over.
+    /// The end of a background operation that reports its own result, such as a mine update.
     Nothing,
 }
 
-/// A journalled job that has no outcome on disk yet.
+/// A job that is in the journal and has no outcome on disk yet.
 #[derive(Default)]
 pub(super) struct Running {
-    /// Who runs it, for people.
+    /// The job's description and pid, for `saltutil.running` and similar functions.
     pub(super) work: Option<Work>,
-    /// Nothing tells when it ends: look.
+    /// Whether the agent must poll the job, because it gets no notification when the job ends.
     pub(super) adopted: bool,
-    /// It is over, and the disk did not take its outcome: try again.
+    /// The outcome of a finished job that could not be written to disk. The write is retried.
     pub(super) outcome: Option<Box<Outcome>>,
-    /// Ends it, if the agent carries it out itself.
+    /// The token that cancels the job, if the job runs inside the agent's process.
     pub(super) token: Option<CancellationToken>,
 }
 
-/// The state of one agent.
+/// The complete state of the minion's agent, which its event loop owns.
 pub(super) struct Core {
     pub(super) config: Config,
     pub(super) io: Io,
@@ -93,10 +96,10 @@ pub(super) struct Core {
     pub(super) dir: Directory,
     pub(super) identity: Identity,
     pub(super) incarnation: u64,
-    /// What this agent says of itself to its masters.
+    /// The status report that the agent sends to its masters.
     pub(super) report: AgentReport,
     pub(super) rules: Rules,
-    /// Whether the master list that the rules go by is the newest.
+    /// The proof that the minion's master list is the newest one.
     pub(super) freshness: Freshness,
     pub(super) journal: Journal,
     pub(super) outbox: Outbox,
@@ -104,37 +107,47 @@ pub(super) struct Core {
     pub(super) settling: Settling,
     pub(super) refusals: Refusals,
     pub(super) frames_refused: Frames,
-    /// Jobs whose acceptance the truth may not have.
+    /// The accepted jobs whose acceptance the masters may not have committed yet.
     pub(super) to_accept: BTreeSet<JobId>,
-    /// Batched jobs that wait for the masters to confirm or deny their slots.
+    /// The batched jobs that are waiting for the masters to confirm or deny their slots.
     pub(super) to_claim: BTreeSet<JobId>,
     pub(super) candidates: Candidates,
     pub(super) calls: Calls,
     pub(super) mine: MineValues,
+    /// The time of the next periodic mine update, if any.
     mine_due: Option<Duration>,
     pub(super) facts: Facts,
     pub(super) running: BTreeMap<JobId, Running>,
+    /// The time at which the jobs that need polling are next checked.
     next_look: Duration,
-    /// When the masters are next told how far a run has come.
+    /// The time at which the progress of a state run is next reported to the masters.
     next_progress: Option<Duration>,
-    /// When the data directory is checked again.
+    /// The time at which the data directory is next checked.
     next_check: Duration,
-    /// How old what is read now may be.
+    /// The detector for pauses of the agent, after which buffered messages may be stale.
     pub(super) standstill: Standstill,
+    /// The status of the minion's key, as last reported by a master.
     pub(super) standing: Option<KeyStatus>,
+    /// The jobs and background operations that run as futures inside the agent's loop.
     pub(super) work: FuturesUnordered<BoxFuture<'static, Done>>,
     pub(super) loop_handle: LoopHandle,
+    /// The channel on which the executor reports jobs that have ended.
     pub(super) ended: mpsc::UnboundedSender<JobId>,
 }
 
-/// The loop's other inputs.
+/// The channels on which the agent's loop receives requests from running functions and the IDs of
+/// jobs that have ended.
 pub(super) struct Inlets {
     pub(super) asks: mpsc::Receiver<Ask>,
     pub(super) ended: mpsc::UnboundedReceiver<JobId>,
 }
 
 impl Core {
-    /// Opens everything in the data directory, and settles what an earlier life left open.
+    /// Builds the agent's state from the data directory, and recovers the jobs that an earlier
+    /// agent process left unfinished.
+    ///
+    /// Fails if the configuration has no CA fingerprint or no master, or if the files in the data
+    /// directory cannot be opened.
     pub(super) fn open(
         config: Config,
         io: Io,
@@ -147,13 +160,15 @@ impl Core {
 
         let dir = Directory::open(io.disk.clone(), &config.data_dir)?;
         let identity = dir.identity(io.entropy.as_ref())?;
-        let (mut born, just_born) = dir.born(io.clock.as_ref(), io.entropy.as_ref())?;
+        let (mut birth_record, is_new_dir) = dir.born(io.clock.as_ref(), io.entropy.as_ref())?;
         let (mut journal, ledger, health) = Journal::open(io.disk.clone(), dir.journal())?;
 
+        // Start from the master list that was stored on disk, if there is one.
         let mut trust = Trust::new(pinned);
-        if let Some(kept) = dir.master_list()? {
-            // One that was kept under another pin is not ours any more: the configuration decides.
-            if let Err(error) = trust.handle_master_list(kept.ca, &kept.master_list) {
+        if let Some(stored) = dir.master_list()? {
+            // The list may have been stored under another `ca_fingerprint`. The current
+            // configuration takes precedence.
+            if let Err(error) = trust.handle_master_list(stored.ca, &stored.master_list) {
                 tracing::warn!(%error, "the master list on disk is not used");
             }
         }
@@ -161,15 +176,20 @@ impl Core {
         let mut rules = Rules::new(trust, ledger);
         rules.salt = config.states.salt.clone();
 
-        if health == Health::Damaged || (health == Health::New && !just_born) {
+        // Without a complete journal, the minion cannot tell which jobs have already run. Become a
+        // new incarnation, and refuse all older jobs.
+        if health == Health::Damaged || (health == Health::New && !is_new_dir) {
             tracing::error!(
                 "the journal is damaged or gone; jobs opened before the next keepalive are not run"
             );
-            born = dir.be_born(Some(born), io.clock.as_ref(), io.entropy.as_ref())?;
+            birth_record =
+                dir.be_born(Some(birth_record), io.clock.as_ref(), io.entropy.as_ref())?;
             let entries = rules.handle_journal_lost();
             journal.append(&entries, rules.ledger())?;
         }
 
+        // Collect the masters to dial, from the configuration, the master list and the addresses
+        // that worked before.
         let home = Home { region: config.region.clone(), zone: config.zone.clone() };
         let mut candidates = Candidates::new(config.id.clone(), home, &config.masters);
         candidates.handle_master_list(rules.trust.masters());
@@ -177,17 +197,20 @@ impl Core {
         match dir.record(ROUTES_FILE).map(Option::unwrap_or_default) {
             Ok(routes) => candidates.restore_routes(routes),
             Err(error) => {
-                tracing::warn!(%error, "the saved addresses of masters are not used; they are learned again")
+                tracing::warn!(
+                    %error,
+                    "the saved addresses of masters are not used; they are learned again"
+                );
             }
         }
 
-        let (asks, asks_inlet) = mpsc::channel(64);
-        let (ended, ended_inlet) = mpsc::unbounded_channel();
+        let (asks, request_receiver) = mpsc::channel(64);
+        let (ended, ended_receiver) = mpsc::unbounded_channel();
         let mine_functions = Arc::new(config.mine_functions.clone());
         let now = io.clock.monotonic();
         let mut core = Self {
             outbox: Outbox::open(io.disk.clone(), dir.outbox())?,
-            mine: MineValues::open(dir.clone(), born.incarnation)?,
+            mine: MineValues::open(dir.clone(), birth_record.incarnation)?,
             facts: Facts::open(
                 dir.clone(),
                 config.id.clone(),
@@ -196,7 +219,7 @@ impl Core {
             )?,
             loop_handle: LoopHandle { asks, executor: executor.clone(), mine_functions },
             mine_due: (!config.mine_functions.is_empty()).then_some(now),
-            incarnation: born.incarnation,
+            incarnation: birth_record.incarnation,
             report: AgentReport {
                 number: u64::from_be_bytes(draw(io.entropy.as_ref())),
                 ..AgentReport::default()
@@ -228,11 +251,14 @@ impl Core {
         };
 
         core.recover()?;
-        Ok((core, Inlets { asks: asks_inlet, ended: ended_inlet }))
+        Ok((core, Inlets { asks: request_receiver, ended: ended_receiver }))
     }
 
-    /// Outcomes that wait go on waiting; jobs without one run on, or are interrupted.
+    /// Resumes the work of an earlier agent process: queues its uncommitted outcomes, and adopts
+    /// its unfinished jobs and slot claims. An adopted job that is no longer running is reported as
+    /// interrupted.
     fn recover(&mut self) -> Result<(), StartError> {
+        // Queue the stored outcomes, except committed ones that were not deleted in time.
         for jid in self.outbox.jobs().collect::<Vec<_>>() {
             if matches!(self.rules.ledger().get(jid), Some(Known::Settled { .. })) {
                 self.outbox.remove(jid)?;
@@ -242,6 +268,7 @@ impl Core {
             }
         }
 
+        // Report all open jobs as accepted again, and adopt those that have no outcome.
         let open: Vec<JobId> = self.rules.ledger().open_jobs().map(|(jid, _, _)| jid).collect();
         for jid in open {
             self.to_accept.insert(jid);
@@ -264,7 +291,7 @@ impl Core {
         Ok(())
     }
 
-    /// What a function may look at.
+    /// Returns the context for running a function: the minion's ID, grains, clock and output limit.
     pub(super) fn context(&self) -> Context {
         Context {
             id: self.config.id.clone(),
@@ -275,36 +302,39 @@ impl Core {
         }
     }
 
-    /// How patient to be with a master.
+    /// Returns the timeouts for judging whether a master is alive, with fresh random jitter.
     pub(super) fn patience(&self) -> Patience {
         let random = u64::from_be_bytes(draw(self.io.entropy.as_ref()));
         let interval = self.config.ping_interval;
         Patience {
             no_quorum: NO_QUORUM_PATIENCE + jittered(NO_QUORUM_SPREAD, random),
-            // All minions of a master hear its keepalives at one moment, and are not to ping it at
-            // one as well.
+            // All minions of a master receive its keepalives at the same moment. The jitter keeps
+            // them from all pinging it at the same moment too.
             ping_interval: interval - jittered(interval / PING_SPREAD, random.rotate_left(32)),
             ping_timeout: self.config.ping_timeout,
             keepalive_silence_max: self.config.keepalive_silence_max,
         }
     }
 
-    /// Whether a job may be taken now.
+    /// Checks whether the minion can accept another job. The result holds a reason for refusal if
+    /// the data directory is unwritable, the outbox is too large or too old, or too many jobs are
+    /// running.
     pub(super) fn room(&mut self) -> Room {
         if let Some(Trouble { text, refuses_jobs: true }) = self.check_dir() {
             return Room { refuse: Some(text) };
         }
 
         let config = &self.config;
-        let waiting = self.outbox.bytes();
+        let outbox_bytes = self.outbox.bytes();
         let oldest = self.rules.ledger().open_jobs().find(|(jid, _, _)| self.outbox.contains(*jid));
         let age = oldest.map_or(Duration::ZERO, |(_, opened, _)| self.rules.time().since(opened));
 
-        // A claimed job starts without another check, so it counts from its offer on.
+        // Count the batched jobs that wait for a slot too, because they start without another
+        // check.
         let running = self.running.len() + self.to_claim.len();
-        let refuse = if waiting >= config.outbox_bytes_max {
+        let refuse = if outbox_bytes >= config.outbox_bytes_max {
             Some(format!(
-                "{waiting} bytes of results wait to be committed, outbox_bytes_max is {}",
+                "{outbox_bytes} bytes of results wait to be committed, outbox_bytes_max is {}",
                 config.outbox_bytes_max
             ))
         } else if age >= config.outbox_age_max {
@@ -325,7 +355,8 @@ impl Core {
         Room { refuse }
     }
 
-    /// What is wrong with the data directory. The log and the masters hear of each change.
+    /// Checks and repairs the data directory, and returns any remaining problem. Logs each change
+    /// of the problem, and puts it in the status report for the masters.
     fn check_dir(&mut self) -> Option<Trouble> {
         let trouble = self.executor.check_dir();
         let text = trouble.as_ref().map(|trouble| trouble.text.clone());
@@ -339,16 +370,16 @@ impl Core {
         trouble
     }
 
-    /// Carries out decisions, in order. What stands behind a journal entry that did not reach the
-    /// disk is not done.
+    /// Carries out the job rules' `actions`, in order. If a write to the journal fails, skips all
+    /// remaining actions and refuses the affected jobs instead.
     pub(super) fn perform(&mut self, actions: Vec<Action>) {
         for action in actions {
             match action {
                 Action::Journal(entries) => {
                     if let Err(error) = self.journal.append(&entries, self.rules.ledger()) {
                         self.complain("journal_unwritable", &error);
-                        let answers = self.rules.handle_unwritable(&entries, &error.to_string());
-                        self.perform(answers);
+                        let refusals = self.rules.handle_unwritable(&entries, &error.to_string());
+                        self.perform(refusals);
                         return;
                     }
                 }
@@ -375,6 +406,7 @@ impl Core {
         }
     }
 
+    /// Logs an ignored job. Unless ignoring it is routine, also counts it as a refusal.
     fn note_ignored(&mut self, jid: Option<JobId>, ignored: &crate::rules::Ignored) {
         let jid = jid.map_or_else(|| "?".to_owned(), |jid| jid.to_string());
         match reason_of_job(ignored) {
@@ -387,17 +419,26 @@ impl Core {
         }
     }
 
-    /// Counts something that this minion cannot do or does not take, and says so now and then.
+    /// Counts a refusal under the counter name `reason`, and logs `cause` as an error, subject to a
+    /// rate limit.
     pub(super) fn complain(&mut self, reason: &'static str, cause: &dyn std::fmt::Display) {
         if let Some(more) = self.refusals.count(reason, self.io.clock.monotonic()) {
             tracing::error!(reason, %cause, more, "refused");
         }
     }
 
+    /// Starts a journalled job in the executor. If that fails, stores the failure as the job's
+    /// outcome.
     fn start(&mut self, job: &Job) {
         let work = Work::of(job, &self.config.id, self.config.output_bytes_max);
         let trace = job.trace.as_ref().map(|trace| trace.trace());
-        tracing::info!(jid = %job.jid, function = %job.function, user = %job.user, trace, "starts a job");
+        tracing::info!(
+            jid = %job.jid,
+            function = %job.function,
+            user = %job.user,
+            trace,
+            "starts a job"
+        );
 
         let context = self.context();
         let host = Some((context.grains.clone(), self.config.states.clone()));
@@ -413,6 +454,8 @@ impl Core {
         }
     }
 
+    /// Starts a journalled job as a cancellable future in the agent's loop. This is for functions
+    /// that need the agent's state.
     fn start_inside(&mut self, job: &Job) {
         let mut work = Work::of(job, &self.config.id, self.config.output_bytes_max);
         work.pid = std::process::id();
@@ -437,6 +480,8 @@ impl Core {
         );
     }
 
+    /// Runs a pure job (one without side effects) in the agent's process, without a journal entry.
+    /// Refuses the job if too many outcomes are already held in memory.
     fn run_pure(&mut self, job: &Job) {
         let jid = job.jid;
         if self.delivery.memory_bytes() > MEMORY_BYTES_MAX {
@@ -456,22 +501,24 @@ impl Core {
         self.work.push(outcome.map(move |outcome| Done::Pure(jid, outcome)).boxed());
     }
 
+    /// Queues `outcome` for delivery without writing it to disk. An outcome that is too large is
+    /// replaced by a failure.
     fn answer_from_memory(&mut self, jid: JobId, outcome: &Outcome) {
         let parts = ReturnPart::split(jid, outcome).or_else(|error| {
             let value = saltern_wire::Value::String(error.to_string());
-            let small = Outcome {
+            let failure = Outcome {
                 kind: OutcomeKind::Finished,
                 success: false,
                 retcode: 1,
                 value,
                 duration_ms: 0,
             };
-            ReturnPart::split(jid, &small)
+            ReturnPart::split(jid, &failure)
         });
         self.delivery.add(jid, Source::Memory(Arc::new(parts.unwrap_or_default())));
     }
 
-    /// A future of [`Core::work`] is done.
+    /// Stores or queues the outcome of a future that has finished in the agent's loop.
     pub(super) fn handle_done(&mut self, done: Done) {
         match done {
             Done::Pure(jid, outcome) => {
@@ -483,7 +530,7 @@ impl Core {
         }
     }
 
-    /// Does what is due by the clock.
+    /// Runs the agent's periodic tasks that are due at `now`.
     pub(super) fn poll(&mut self, now: Duration) {
         if let Some(routes) = self.candidates.take_changed_routes()
             && let Err(error) = self.dir.keep_record(ROUTES_FILE, &routes)
@@ -491,6 +538,7 @@ impl Core {
             tracing::warn!(%error, "the addresses of masters could not be saved");
         }
 
+        // Check on the jobs whose end the agent would not be notified of.
         if self.running.values().any(|running| running.adopted) && now >= self.next_look {
             self.next_look = now + ADOPTED_POLL;
             let adopted = self.running.iter().filter(|(_, running)| running.adopted);
@@ -499,21 +547,28 @@ impl Core {
             }
         }
 
+        // Update the reported progress of state runs, and schedule the next update.
         if self.next_progress.is_some_and(|due| now >= due) {
             let progress =
                 self.state_runs().find_map(|jid| Some((jid, self.executor.progress(jid)?)));
-            (self.report.progress, self.next_progress) = (progress, None);
+            self.report.progress = progress;
+            self.next_progress = None;
         }
         if self.next_progress.is_none() && self.state_runs().next().is_some() {
             self.next_progress = Some(now + PROGRESS_EVERY);
         }
+
         if now >= self.next_check {
             self.next_check = now + CHECK_DIR_EVERY;
             self.check_dir();
         }
+
+        // Journal and delete the outcomes that the masters have committed.
         if self.settling.is_due(now) {
             self.finish_settled(now);
         }
+
+        // Start the periodic mine update.
         if self.is_accepted() && self.mine_due.is_some_and(|due| now >= due) {
             self.mine_due = self.config.mine_interval.map(|interval| now + interval);
             let update = inside::update_by_itself(self.loop_handle.clone(), self.context());
@@ -521,19 +576,27 @@ impl Core {
         }
     }
 
+    /// Returns the running jobs whose function is in the `state` module.
     fn state_runs(&self) -> impl Iterator<Item = JobId> {
-        let works = self.running.values().filter_map(|running| running.work.as_ref());
-        works.filter(|work| catalog::is_in_state_module(&work.function)).map(|work| work.jid)
+        let specs = self.running.values().filter_map(|running| running.work.as_ref());
+        specs.filter(|work| catalog::is_in_state_module(&work.function)).map(|work| work.jid)
     }
 
-    /// When [`Core::poll`] has something to do again.
+    /// Returns the next time at which [`Self::poll`] has work to do, or `None` if nothing is
+    /// scheduled.
     pub(super) fn deadline(&self) -> Option<Duration> {
-        let look = self.running.values().any(|running| running.adopted).then_some(self.next_look);
+        let job_poll =
+            self.running.values().any(|running| running.adopted).then_some(self.next_look);
         let mine = self.mine_due.filter(|_| self.is_accepted());
-        look.into_iter().chain(mine).chain(self.next_progress).chain(self.settling.deadline()).min()
+        job_poll
+            .into_iter()
+            .chain(mine)
+            .chain(self.next_progress)
+            .chain(self.settling.deadline())
+            .min()
     }
 
-    /// Whether the minion's key is accepted, as far as it knows.
+    /// Returns whether the minion's key is accepted, according to the last report from a master.
     pub(super) fn is_accepted(&self) -> bool {
         matches!(self.standing, Some(KeyStatus::Accepted { .. }))
     }

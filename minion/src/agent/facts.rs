@@ -1,4 +1,5 @@
-//! The agent's grains: their layers, and which of them the truth has.
+//! The agent's grains. They are merged from the host's facts, the configuration and
+//! `grains.setval`, and reported to the masters whenever they change.
 
 use super::inside::AgentLoopError;
 use crate::dir::{Directory, DirectoryError, ReportedFacts};
@@ -11,31 +12,43 @@ use saltern_wire::{Map, MinionId, Value};
 use std::sync::Arc;
 use tokio::sync::oneshot;
 
+/// The channel that notifies a caller when its change of grains is committed or has failed.
 type Waiter = oneshot::Sender<Result<(), AgentLoopError>>;
 
-/// The grains of this minion.
+/// The minion's grains, and the status of reporting them to the masters.
 pub(super) struct Facts {
-    /// As a master has told them. They are not reported.
+    /// The labels that the masters have assigned to this minion. Functions see them among the
+    /// grains, but they are not reported back.
     pub labels: Labels,
     dir: Directory,
     id: MinionId,
+    /// The grains from the minion's configuration.
     configured: Map,
+    /// The grains detected on the host.
     host: Map,
+    /// The grains assigned with `grains.setval`, which are stored in the data directory.
     set: Map,
+    /// The merged grains, without labels.
     current: Arc<Map>,
+    /// The digest of `current`.
     digest: [u8; 32],
+    /// The digest of the last committed grains, and the minion's ordinal at that time.
     reported: ReportedFacts,
-    /// Whether the truth said so in this life of the agent, and in this generation of the cluster.
-    /// A truth that was restored from a backup may have older grains than it once said it had;
-    /// telling it again costs it a comparison.
+    /// Whether the masters have confirmed `reported` since this agent started and since the
+    /// cluster's generation last changed.
+    ///
+    /// A cluster that was restored from a backup may hold older grains than it once confirmed.
+    /// Reporting them again costs the masters only a comparison.
     confirmed: bool,
     in_flight: bool,
-    /// Grains that the master will never take: not sent again.
+    /// The digest of grains that were rejected permanently and must not be sent again.
     refused: Option<[u8; 32]>,
     waiters: Vec<Waiter>,
 }
 
 impl Facts {
+    /// Loads the stored grains from the data directory, and merges them with the `configured`
+    /// grains and the `host` facts.
     pub(super) fn open(
         dir: Directory,
         id: MinionId,
@@ -46,11 +59,7 @@ impl Facts {
         let reported = dir.reported_facts()?;
         let current = Arc::new(grains::merged(&id, &host, &configured, &set));
         let digest = grains::digest(&current);
-        let confirmed = false;
 
-        let in_flight = false;
-        let refused = None;
-        let waiters = Vec::new();
         Ok(Self {
             labels: Labels::new(),
             dir,
@@ -61,14 +70,14 @@ impl Facts {
             current,
             digest,
             reported,
-            confirmed,
-            in_flight,
-            refused,
-            waiters,
+            confirmed: false,
+            in_flight: false,
+            refused: None,
+            waiters: Vec::new(),
         })
     }
 
-    /// All grains.
+    /// Returns all grains, including the labels from the masters.
     pub(super) fn current(&self) -> Arc<Map> {
         let mut grains = Arc::clone(&self.current);
         if !self.labels.is_empty() {
@@ -77,45 +86,50 @@ impl Facts {
         grains
     }
 
-    /// Digest of the grains that were reported last.
+    /// Returns the digest of the grains that the masters last committed.
     pub(super) fn reported_digest(&self) -> [u8; 32] {
         self.reported.digest
     }
 
-    /// The cluster has another generation: what it was told before may be gone.
+    /// Arranges for the grains to be reported again, because the cluster's generation has changed
+    /// and earlier reports may be lost.
     pub(super) fn handle_generation(&mut self) {
         self.confirmed = false;
     }
 
-    /// Takes new facts of the host.
+    /// Replaces the grains detected on the host. `waiter` is notified when the masters have
+    /// committed the result.
     pub(super) fn handle_host(&mut self, host: Map, waiter: Waiter) {
         self.host = host;
         self.merge();
         self.waiters.push(waiter);
     }
 
-    /// Sets or removes a grain and keeps it.
+    /// Sets the grain `key`, or removes it if `value` is `None`, and stores the change on disk.
+    ///
+    /// `waiter` is notified when the masters have committed the change. It gets an error if the
+    /// grains would be too large or cannot be stored.
     pub(super) fn handle_set(&mut self, key: &str, value: Option<Value>, waiter: Waiter) {
-        let mut set = self.set.clone();
+        let mut assigned = self.set.clone();
         match value {
-            Some(value) => drop(set.insert(key.to_owned(), value)),
-            None => drop(set.shift_remove(key)),
+            Some(value) => drop(assigned.insert(key.to_owned(), value)),
+            None => drop(assigned.shift_remove(key)),
         }
 
-        let merged = grains::merged(&self.id, &self.host, &self.configured, &set);
+        let merged = grains::merged(&self.id, &self.host, &self.configured, &assigned);
         let len = facts_len(&merged);
-        let kept = if len > FACTS_BYTES_MAX {
+        let stored = if len > FACTS_BYTES_MAX {
             Err(format!("the grains would have {len} bytes, the limit is {FACTS_BYTES_MAX}"))
         } else {
-            self.dir.keep_grains(&set).map_err(|error| error.to_string())
+            self.dir.keep_grains(&assigned).map_err(|error| error.to_string())
         };
-        if let Err(error) = kept {
-            // The asker may be gone.
+        if let Err(error) = stored {
+            // The caller may have stopped waiting.
             let _ = waiter.send(Err(error));
             return;
         }
 
-        self.set = set;
+        self.set = assigned;
         self.merge();
         self.waiters.push(waiter);
     }
@@ -125,7 +139,11 @@ impl Facts {
         self.digest = grains::digest(&self.current);
     }
 
-    /// The grains to report as `ordinal`, with their digest, if the truth does not have them.
+    /// Returns the grains to report and their digest, and marks the report as in flight. `ordinal`
+    /// is the number that the masters have assigned to this minion.
+    ///
+    /// Returns `None` if the masters already have these grains, a report is in flight, or the
+    /// grains were rejected or are too large.
     pub(super) fn next_call(&mut self, ordinal: Ordinal) -> Option<(Map, [u8; 32])> {
         if self.confirmed && self.reported == (ReportedFacts { ordinal, digest: self.digest }) {
             self.answer(&Ok(()));
@@ -148,7 +166,8 @@ impl Facts {
         Some(((*self.current).clone(), self.digest))
     }
 
-    /// The grains with this digest are committed.
+    /// Records that the masters have committed the grains with `digest`. Notifies the waiting
+    /// callers if these are still the current grains.
     pub(super) fn handle_done(&mut self, ordinal: Ordinal, digest: [u8; 32]) {
         self.in_flight = false;
         self.confirmed = true;
@@ -163,12 +182,13 @@ impl Facts {
         }
     }
 
-    /// The report failed for now.
+    /// Records that the report of the grains failed temporarily, so that it is sent again.
     pub(super) fn handle_failed(&mut self) {
         self.in_flight = false;
     }
 
-    /// The report was refused for good.
+    /// Records that the grains with `digest` were rejected permanently, and fails all waiting
+    /// callers.
     pub(super) fn handle_invalid(&mut self, digest: [u8; 32], reason: &str) {
         tracing::error!(reason, "the grains were refused");
         self.in_flight = false;
@@ -178,7 +198,7 @@ impl Facts {
 
     fn answer(&mut self, result: &Result<(), AgentLoopError>) {
         for waiter in self.waiters.drain(..) {
-            // The asker may be gone.
+            // The caller may have stopped waiting.
             let _ = waiter.send(result.clone());
         }
     }

@@ -1,4 +1,8 @@
-//! Handles the messages that a master sends.
+//! Handles the messages that a master sends to the minion.
+//!
+//! A master with a valid certificate is not trusted yet, because it may have been removed from the
+//! cluster. The minion *admits* it once the master is in a master list that is proven to be the
+//! newest. Until then, the master's other messages are held back.
 
 use super::connection::Connection;
 use super::core::Core;
@@ -14,37 +18,39 @@ use saltern_wire::master::MasterList;
 use saltern_wire::session::{Attach, KeyStatus, MoveReason, SessionRole, ToMaster, ToMinion};
 use std::time::Duration;
 
-/// How long a proven master has to show that it is in the newest master list.
+/// The time that a master with a valid certificate has to prove that it is in the newest master
+/// list.
 const ADMIT_WITHIN: Duration = Duration::from_secs(5);
 
-/// Longest time that is spent on one wish to move.
+/// The maximum time that the minion spends on one request to move to another master.
 const MOVE_WITHIN_MAX: Duration = Duration::from_secs(60);
 
-/// What is to become of the connection.
+/// The decision on a connection to a master, after one of its events has been handled.
 pub(super) enum Fate {
-    /// It goes on.
+    /// Keep the connection.
     Stay,
-    /// It ends, for this reason.
+    /// Close the connection, for the given reason.
     Leave(String),
-    /// It ends because the master asked for it, which is to be left alone for so long.
+    /// Close the connection at the master's request, for the given reason, and do not dial that
+    /// master again for the given time.
     Bye(String, Duration),
-    /// It goes on until the minion works through another master.
+    /// Move to another master, and keep this connection until the move is complete.
     Move(Wish),
 }
 
-/// A master's wish that this minion works through another one.
+/// A master's request that this minion move its primary session to another master.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Wish {
-    /// Through which; whichever is best if none is named.
+    /// The master to move to, or `None` to let the minion choose.
     pub(super) to: Option<MasterId>,
-    /// Why.
+    /// The reason for the move.
     pub(super) reason: MoveReason,
-    /// Until when it may take.
+    /// The time by which the move must be complete.
     pub(super) by: Duration,
 }
 
 impl Core {
-    /// The first message of a session.
+    /// Returns the `Attach` message that opens a session with a master.
     pub(super) fn attach(&self, role: SessionRole) -> ToMaster {
         ToMaster::Attach(Attach {
             version: env!("CARGO_PKG_VERSION").into(),
@@ -62,28 +68,31 @@ impl Core {
         })
     }
 
-    /// A session stands with a master whose certificate was checked: may it be obeyed?
+    /// Sets up a new session with a master whose certificate has been verified.
+    ///
+    /// Unless the master is in a master list that is proven to be the newest, gives it a deadline
+    /// to prove that. The minion does not obey the master until then.
     pub(super) fn handle_session(&mut self, connection: &mut Connection, now: Duration) {
         connection.reported = self.report.clone();
         self.candidates.handle_answer(&connection.address, connection.certificate.master);
-        let place = self.rules.trust.place(&connection.certificate);
-        if place == Place::Absent {
+        let listing = self.rules.trust.place(&connection.certificate);
+        if listing == Place::Absent {
             self.refusals.count("master_not_in_master_list", now);
         }
-        if place != Place::Listed || !self.holds_newest(now) {
+        if listing != Place::Listed || !self.holds_newest(now) {
             connection.admit_by = Some(now + ADMIT_WITHIN);
         }
     }
 
-    /// Asks which master list is the newest, if that is not known; `begins`: the session has just
-    /// come to be.
-    pub(super) fn ask_newest(&mut self, begins: bool, now: Duration) -> Option<ToMaster> {
+    /// Returns a request for proof of the newest master list, if one is due. A session that has
+    /// just begun (`is_new_session`) repeats an unanswered request without waiting.
+    pub(super) fn ask_newest(&mut self, is_new_session: bool, now: Duration) -> Option<ToMaster> {
         let entropy = self.io.entropy.as_ref();
-        let nonce = self.freshness.question(begins, now, || draw(entropy))?;
+        let nonce = self.freshness.question(is_new_session, now, || draw(entropy))?;
         Some(ToMaster::AskNewest { nonce })
     }
 
-    /// Whether the master list that this minion holds is known to be the newest.
+    /// Returns whether the minion's master list is proven to be the newest one.
     pub(super) fn holds_newest(&self, now: Duration) -> bool {
         let held = self
             .rules
@@ -93,7 +102,8 @@ impl Core {
         held.is_some_and(|held| self.freshness.is_newest(held, now))
     }
 
-    /// Why a master is left that was not admitted in time.
+    /// Returns the reason for leaving a master that did not prove in time that it is in the newest
+    /// master list.
     pub(super) fn not_admitted(&self, connection: &Connection) -> String {
         match self.rules.trust.place(&connection.certificate) {
             Place::Absent => "it is not in the master list and brought no newer one".into(),
@@ -104,7 +114,7 @@ impl Core {
         }
     }
 
-    /// Takes in a message of the session.
+    /// Handles one message from a master's session, and returns what to do with the connection.
     pub(super) fn handle_message(
         &mut self,
         connection: &mut Connection,
@@ -113,6 +123,7 @@ impl Core {
     ) -> Fate {
         connection.vitals.handle_heard(now);
         match message {
+            // These messages are handled even if the master is not trusted yet.
             ToMinion::MasterList(signed) => self.handle_master_list(connection, &signed, now),
             ToMinion::Newest(proof) => match self.freshness.handle_proof(&connection.ca, &proof) {
                 Ok(()) => self.admit(connection, now),
@@ -139,6 +150,9 @@ impl Core {
             ToMinion::Bye { reason, retry_after_ms } => {
                 Fate::Bye(reason, Duration::from_millis(retry_after_ms))
             }
+
+            // All other messages wait until the master has proven that it is in the newest master
+            // list.
             other if connection.admit_by.is_some() => {
                 if connection.hold(other) {
                     Fate::Stay
@@ -150,19 +164,21 @@ impl Core {
                     )
                 }
             }
-            ToMinion::KeyStatus(standing) => {
+            ToMinion::KeyStatus(key_status) => {
                 connection
                     .vitals
-                    .handle_key_status(matches!(standing, KeyStatus::Accepted { .. }), now);
-                if standing == KeyStatus::Pending
+                    .handle_key_status(matches!(key_status, KeyStatus::Accepted { .. }), now);
+
+                // An enrolment token or autosign grain may get a pending key accepted.
+                if key_status == KeyStatus::Pending
                     && let Some(enrolment) = self.enrolment()
                 {
                     connection.send(enrolment);
                 }
-                if !matches!(standing, KeyStatus::Accepted { .. }) {
+                if !matches!(key_status, KeyStatus::Accepted { .. }) {
                     self.facts.labels.clear();
                 }
-                self.handle_key_status(standing)
+                self.handle_key_status(key_status)
             }
             ToMinion::Grant(grant) if grant.key.master != connection.certificate.master => {
                 self.refusals.count("grant_of_other_master", now);
@@ -194,13 +210,16 @@ impl Core {
                 let within = Duration::from_millis(within_ms).min(MOVE_WITHIN_MAX);
                 Fate::Move(Wish { to, reason, by: now + within })
             }
-            // Said on the session that waits, about the one that is worked through.
+            // `Promote` is meaningful only on a standby session, which handles it separately.
             ToMinion::Promote { .. } => Fate::Stay,
-            // The master sent it before it heard that this minion has reached the fan-out.
+            // The master sent this keepalive before it learned that the minion has reached the
+            // fan-out.
             ToMinion::Keepalive(_) => Fate::Stay,
         }
     }
 
+    /// Verifies a master list that a master has sent, and stores it if it is newer than the
+    /// minion's. Then checks whether that master can be trusted now.
     pub(super) fn handle_master_list(
         &mut self,
         connection: &mut Connection,
@@ -214,14 +233,16 @@ impl Core {
                 return Fate::Leave(format!("its master list is refused: {error}"));
             }
             Ok(None) => {
-                // It was verified just now; the same one again is none that was refused.
-                let same = self.rules.trust.master_list().zip(signed.verify(&connection.ca).ok());
-                if same.is_some_and(|(ours, theirs)| ours.replaces(&theirs)) {
+                // The list is valid but not newer. Count it as refused only if it is older, not if
+                // it is the same list again.
+                let both_lists =
+                    self.rules.trust.master_list().zip(signed.verify(&connection.ca).ok());
+                if both_lists.is_some_and(|(ours, theirs)| ours.replaces(&theirs)) {
                     self.refusals.count("master_list_older", now);
                 }
             }
-            Ok(Some(kept)) => {
-                if let Err(error) = self.dir.keep_master_list(&kept) {
+            Ok(Some(newer)) => {
+                if let Err(error) = self.dir.keep_master_list(&newer) {
                     tracing::error!(%error, "the master list could not be saved");
                 }
                 if self.rules.trust.generation() != generation {
@@ -236,8 +257,10 @@ impl Core {
         self.admit(connection, now)
     }
 
-    /// Obeys the master from now on if it is in the master list and that is the newest one,
-    /// beginning with what it has said.
+    /// Starts trusting the master if it is in the master list and that list is proven to be the
+    /// newest. Then handles the master's messages that were held back.
+    ///
+    /// Returns `Leave` if the master is not in the list.
     fn admit(&mut self, connection: &mut Connection, now: Duration) -> Fate {
         match self.rules.trust.place(&connection.certificate) {
             Place::Absent => Fate::Leave("it is not in the master list".into()),
@@ -247,7 +270,7 @@ impl Core {
                 for message in connection.admit() {
                     match self.handle_message(connection, message, now) {
                         Fate::Stay => {}
-                        fate @ (Fate::Leave(_) | Fate::Bye(..) | Fate::Move(_)) => return fate,
+                        action @ (Fate::Leave(_) | Fate::Bye(..) | Fate::Move(_)) => return action,
                     }
                 }
                 Fate::Stay
@@ -255,21 +278,25 @@ impl Core {
         }
     }
 
-    /// A job, with the time that is left to take it when it was sent.
+    /// Accepts, refuses or ignores a job offer. The offer's remaining time is first reduced by the
+    /// time that it may have spent in a buffer while the agent was stalled.
     fn handle_offer(&mut self, mut offer: Offer, now: Duration) -> Fate {
         offer.remaining_ms = offer.remaining_ms.saturating_sub(self.standstill.age_ms(now));
-        let room = self.room();
-        let actions = self.rules.handle_offer(&offer, &room);
+        let capacity = self.room();
+        let actions = self.rules.handle_offer(&offer, &capacity);
         self.perform(actions);
         Fate::Stay
     }
 
-    fn handle_key_status(&mut self, standing: KeyStatus) -> Fate {
-        let before = self.standing.replace(standing);
+    /// Records the status of the minion's key that a master has reported, and logs it if it has
+    /// changed.
+    fn handle_key_status(&mut self, key_status: KeyStatus) -> Fate {
+        let previous = self.standing.replace(key_status);
         let fingerprint = self.identity.public_key().fingerprint();
         let id = &self.config.id;
 
-        let ordinal = match standing {
+        // Only an accepted key has an ordinal, the number by which jobs address this minion.
+        let ordinal = match key_status {
             KeyStatus::Accepted { ordinal } => Some(ordinal),
             KeyStatus::Pending
             | KeyStatus::Rejected
@@ -279,11 +306,11 @@ impl Core {
         };
 
         self.rules.handle_ordinal(ordinal);
-        if before == Some(standing) {
+        if previous == Some(key_status) {
             return Fate::Stay;
         }
 
-        match standing {
+        match key_status {
             KeyStatus::Accepted { ordinal } => {
                 tracing::info!(%ordinal, "the key of {id} is accepted")
             }
@@ -293,10 +320,17 @@ impl Core {
             ),
             KeyStatus::Rejected => tracing::error!(%fingerprint, "the key of {id} is rejected"),
             KeyStatus::Denied => {
-                tracing::error!(%fingerprint, "the id {id} belongs to another key; delete that one or choose another id");
+                tracing::error!(
+                    %fingerprint,
+                    "the id {id} belongs to another key; delete that one or choose another id"
+                );
             }
             KeyStatus::Cloned => {
-                tracing::error!(%fingerprint, "another machine has the key of {id}; {}", remedy_for_clone(id));
+                tracing::error!(
+                    %fingerprint,
+                    "another machine has the key of {id}; {}",
+                    remedy_for_clone(id)
+                );
             }
             KeyStatus::Deleted => {
                 tracing::warn!(%fingerprint, "the key of {id} was deleted; enrolling again")
@@ -306,7 +340,7 @@ impl Core {
         Fate::Stay
     }
 
-    /// Takes in a genuine frame of the fan-out.
+    /// Handles an authenticated broadcast from the master, which is a job offer or a keepalive.
     pub(super) fn handle_broadcast(
         &mut self,
         connection: &mut Connection,
@@ -322,6 +356,8 @@ impl Core {
         }
     }
 
+    /// Handles a keepalive, which shows that the master is alive and carries the cluster's time.
+    /// Returns `Leave` if the keepalive is from another cluster or an older cluster generation.
     fn handle_keepalive(
         &mut self,
         connection: &mut Connection,

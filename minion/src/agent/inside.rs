@@ -1,8 +1,8 @@
-//! The functions that the agent carries out itself: `mine.*`, `saltutil.*` and the setting of
-//! grains.
+//! The execution functions that run inside the agent because they need its state: `mine.*`, parts
+//! of `saltutil.*`, and the functions that set grains.
 //!
-//! Each is a small conversation with the agent's loop over the [`LoopHandle`]; none touches its
-//! state.
+//! These functions never access the agent's state directly. They send requests to the agent's loop
+//! through a [`LoopHandle`].
 
 use super::loop_handle::{Ask, LoopHandle};
 use crate::config::MineFunction;
@@ -21,15 +21,19 @@ use saltern_wire::{JobId, Map, Value, function, mine};
 use serde_json::json;
 use std::sync::Arc;
 
-/// Why the loop could not do what it was asked, in words for the return.
+/// An error message from the agent's loop, to be shown in a job's return.
 pub(super) type AgentLoopError = String;
 
-/// The way of running functions to the loop. Once the agent stops it answers no more, so that they
-/// ask the next one.
+/// Returns the callback through which running functions send requests to this agent and its
+/// masters.
+///
+/// Once the agent is stopping, the callback gives no response, so that the function retries with
+/// the next agent process.
 pub(super) fn relay(loop_handle: LoopHandle) -> Relay {
     Arc::new(move |request| respond(loop_handle.clone(), request).boxed())
 }
 
+/// Handles one request from a running function. Returns `None` if the agent is stopping.
 async fn respond(loop_handle: LoopHandle, request: Request) -> Option<Response> {
     let response = match request {
         Request::Master(call) => {
@@ -49,23 +53,24 @@ async fn respond(loop_handle: LoopHandle, request: Request) -> Option<Response> 
     (!loop_handle.asks.is_closed()).then_some(response)
 }
 
-/// Carries out one call of a function of the agent.
+/// Runs a function that the agent implements itself, such as `mine.send`, and returns its outcome.
 pub(super) async fn carry_out(
     loop_handle: LoopHandle,
     context: Context,
     call: Invocation,
 ) -> Outcome {
     let clock = context.clock.clone();
-    let began = clock.monotonic();
+    let started_at = clock.monotonic();
     let Some(entry) = catalog::find(&call.function) else { return unavailable(&call.function) };
     let result = match Args::bind(entry.parameters, &call.arguments, &call.keywords) {
         Ok(args) => dispatch(entry.name, &loop_handle, &context, &call, &args).await,
         Err(error) => Err(error.into()),
     };
-    let took = clock.monotonic().saturating_sub(began);
-    outcome(entry.name, result, cast::millis(took))
+    let elapsed = clock.monotonic().saturating_sub(started_at);
+    outcome(entry.name, result, cast::millis(elapsed))
 }
 
+/// Calls the agent's implementation of the function `name`.
 async fn dispatch(
     name: &str,
     loop_handle: &LoopHandle,
@@ -93,12 +98,16 @@ async fn dispatch(
     }
 }
 
-/// Returns whether the mine may use `function`: it must be built in, and not one of the agent's.
+/// Returns whether `function` may be used as a mine function. It must be built in, and must not be
+/// one that runs inside the agent.
 fn is_available_for_mine(function: &str) -> bool {
     catalog::runner_of(function).is_some_and(|runner| runner != Runner::Agent)
 }
 
-/// Runs one mine function.
+/// Runs one mine function and returns the value to publish, with its access restriction if it has
+/// one.
+///
+/// Fails if the function is not available for the mine, fails itself, or returns a secret.
 async fn evaluate(
     loop_handle: &LoopHandle,
     context: &Context,
@@ -118,7 +127,8 @@ async fn evaluate(
     };
     let outcome = loop_handle.executor.call(context.clone(), call).await;
 
-    // Other hosts would write the mask into their configuration.
+    // Secrets in the value have been replaced by a mask. Other hosts would write that mask into
+    // their configuration.
     if outcome.success && outcome.value.to_string().contains(saltern_wire::pillar::MASK) {
         return Err(FunctionError::Failed(format!(
             "{} gave a value with a secret in it, which the mine does not take: \
@@ -140,7 +150,8 @@ async fn evaluate(
     }
 }
 
-/// Runs all configured functions: the values of those that worked, and a line for each that failed.
+/// Runs all configured mine functions. Returns the names and values of those that succeeded, and an
+/// error message for each one that failed.
 async fn evaluate_all(
     loop_handle: &LoopHandle,
     context: &Context,
@@ -159,13 +170,16 @@ async fn evaluate_all(
     (values, failures)
 }
 
-/// The report of the mine that is due by the clock.
+/// Runs the periodic mine update: evaluates all configured mine functions and reports the values
+/// that have changed.
 pub(super) async fn update_by_itself(loop_handle: LoopHandle, context: Context) {
     let (values, _) = evaluate_all(&loop_handle, &context).await;
-    // A loop that is gone needs no report.
+    // Sending fails only if the agent is stopping, and then the report is not needed.
     let _ = loop_handle.tell(Ask::ReportChanged(values)).await;
 }
 
+/// Reports mine values, and waits until the masters have committed them. A value of `None` deletes
+/// the function's entry.
 async fn report(loop_handle: &LoopHandle, values: Vec<(String, Option<Value>)>) -> Outcomes {
     match loop_handle.ask(|reply| Ask::Report(values, reply)).await? {
         Ok(()) => Ok(json!(true).into()),
@@ -190,15 +204,20 @@ async fn mine_send(
     report(loop_handle, vec![(name, Some(value))]).await
 }
 
+/// Implements `mine.update`: evaluates and reports all configured mine functions. With `clear`,
+/// also deletes the values of all other functions.
+///
+/// Fails if any function fails. The other values are still reported.
 async fn mine_update(loop_handle: &LoopHandle, context: &Context, args: &Args) -> Outcomes {
     let (mut values, failures) = evaluate_all(loop_handle, context).await;
     if args.flag("clear", false)? {
         let names = loop_handle.ask(Ask::MineNames).await?;
-        let gone = names
+        let unconfigured = names
             .into_iter()
             .filter(|name| !loop_handle.mine_functions.iter().any(|entry| entry.name == *name));
-        let gone: Vec<(String, Option<Value>)> = gone.map(|name| (name, None)).collect();
-        values.extend(gone);
+        let unconfigured: Vec<(String, Option<Value>)> =
+            unconfigured.map(|name| (name, None)).collect();
+        values.extend(unconfigured);
     }
 
     let reported = report(loop_handle, values).await?;
@@ -221,18 +240,21 @@ async fn mine_flush(loop_handle: &LoopHandle) -> Outcomes {
     report(loop_handle, names.into_iter().map(|name| (name, None)).collect()).await
 }
 
+/// Implements `mine.get`: fetches the mine values of one function for all targeted minions from a
+/// master.
 async fn mine_get(loop_handle: &LoopHandle, args: &Args) -> Outcomes {
     let expression = args.required_text("tgt")?;
     let function = args.required_text("fun")?;
 
-    let named = args.text("tgt_type")?;
-    let kind =
-        named.as_deref().map_or(Some(TargetKind::Glob), TargetKind::named).ok_or_else(|| {
+    let type_name = args.text("tgt_type")?;
+    let kind = type_name.as_deref().map_or(Some(TargetKind::Glob), TargetKind::named).ok_or_else(
+        || {
             ArgumentError(format!(
                 "tgt_type {:?} is none of glob, pcre, list, grain, compound",
-                named.unwrap_or_default()
+                type_name.unwrap_or_default()
             ))
-        })?;
+        },
+    )?;
 
     let call = Call::MineGet { target: Target { kind, expression }, function };
     let Answer::Mine(entries) =
@@ -246,6 +268,8 @@ async fn mine_get(loop_handle: &LoopHandle, args: &Args) -> Outcomes {
     Ok(Value::Object(values).into())
 }
 
+/// Implements `mine.valid`: lists the configured mine functions that are available, with their
+/// arguments.
 fn mine_valid(loop_handle: &LoopHandle) -> Value {
     let entry = |entry: &MineFunction| {
         let mut described = Map::new();
@@ -256,11 +280,11 @@ fn mine_valid(loop_handle: &LoopHandle) -> Value {
         (entry.name.clone(), Value::Object(described))
     };
 
-    let known = |entry: &&MineFunction| is_available_for_mine(&entry.function);
-    Value::Object(loop_handle.mine_functions.iter().filter(known).map(entry).collect())
+    let is_available = |entry: &&MineFunction| is_available_for_mine(&entry.function);
+    Value::Object(loop_handle.mine_functions.iter().filter(is_available).map(entry).collect())
 }
 
-/// What Salt shows of a running job.
+/// Describes a running job in the format of Salt's `saltutil.running`.
 fn describe(work: &Work) -> Value {
     let mut arguments = work.arguments.clone();
     if !work.keywords.is_empty() {
@@ -283,14 +307,14 @@ fn jid(args: &Args) -> Result<JobId, FunctionError> {
 }
 
 async fn running(loop_handle: &LoopHandle) -> Outcomes {
-    let works = loop_handle.ask(Ask::Running).await?;
-    Ok(Value::Array(works.iter().map(describe).collect()).into())
+    let jobs = loop_handle.ask(Ask::Running).await?;
+    Ok(Value::Array(jobs.iter().map(describe).collect()).into())
 }
 
 async fn find_job(loop_handle: &LoopHandle, args: &Args) -> Outcomes {
-    let wanted = jid(args)?;
-    let works = loop_handle.ask(Ask::Running).await?;
-    let found = works.iter().find(|work| work.jid == wanted);
+    let wanted_jid = jid(args)?;
+    let jobs = loop_handle.ask(Ask::Running).await?;
+    let found = jobs.iter().find(|work| work.jid == wanted_jid);
     Ok(found.map_or_else(|| json!({}), describe).into())
 }
 
@@ -310,20 +334,22 @@ async fn refresh_grains(loop_handle: &LoopHandle) -> Outcomes {
     Ok(json!(true).into())
 }
 
-async fn set_grain(loop_handle: &LoopHandle, args: &Args, set: bool) -> Outcomes {
+/// Implements `grains.setval` if `is_setval` is true, and `grains.delval` otherwise. Returns when
+/// the masters have committed the change.
+async fn set_grain(loop_handle: &LoopHandle, args: &Args, is_setval: bool) -> Outcomes {
     let key = args.required_text("key")?;
     if key.is_empty() || crate::grains::FIXED.contains(&key.as_str()) {
         return Err(ArgumentError(format!("the grain {key:?} cannot be set")).into());
     }
 
-    let value = if set { Some(args.get("val").cloned().unwrap_or_default()) } else { None };
+    let value = if is_setval { Some(args.get("val").cloned().unwrap_or_default()) } else { None };
     loop_handle
         .ask(|reply| Ask::SetGrain(key.clone(), value.clone(), reply))
         .await?
         .map_err(FunctionError::Failed)?;
-    let mut shown = Map::new();
-    shown.insert(key, value.unwrap_or_default());
-    Ok(Value::Object(shown).into())
+    let mut result = Map::new();
+    result.insert(key, value.unwrap_or_default());
+    Ok(Value::Object(result).into())
 }
 
 #[cfg(test)]

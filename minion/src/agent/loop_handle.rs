@@ -11,33 +11,36 @@ use saltern_wire::{JobId, Map, Value};
 use std::sync::Arc;
 use tokio::sync::{mpsc, oneshot};
 
-/// What the loop is asked.
+/// A request from a running function to the agent's loop. Most variants carry a channel for the
+/// reply.
 pub(super) enum Ask {
-    /// Report these mine values; told when they are committed.
+    /// Report these mine values, and reply when the masters have committed them.
     Report(Vec<(String, Option<Value>)>, Waiter),
-    /// Report those of these mine values that changed; the caller does not wait for the commit.
+    /// Report only the mine values that have changed. There is no reply.
     ReportChanged(Vec<(String, Option<Value>)>),
-    /// Which functions have values in the mine.
+    /// List the functions that have values in the mine.
     MineNames(oneshot::Sender<Vec<String>>),
-    /// Ask a master.
+    /// Relay a call to the master, and reply with the master's response.
     Master(Call, oneshot::Sender<Answered>),
-    /// What a function may look at.
+    /// Get the context for running a function, such as the minion's ID and grains.
     Context(oneshot::Sender<Context>),
-    /// What was refused, by reason.
+    /// Get the counts of refused jobs and messages, by reason.
     Refusals(oneshot::Sender<Map>),
-    /// Whether the loop answers.
+    /// Reply immediately, to show that the loop is responsive.
     Pulse(oneshot::Sender<()>),
-    /// What runs.
+    /// List the running jobs.
     Running(oneshot::Sender<Vec<Work>>),
-    /// End a job; the pid that was told, if it runs.
+    /// Kill a job. The reply is the pid of the job's process, or `None` if the job is not running.
     Kill(JobId, oneshot::Sender<Result<Option<u32>, AgentLoopError>>),
-    /// Set or remove a grain; told when it is committed.
+    /// Set a grain, or remove it if the value is `None`. Reply when the masters have committed the
+    /// change.
     SetGrain(String, Option<Value>, oneshot::Sender<Result<(), AgentLoopError>>),
-    /// New facts of the host; told when they are committed.
+    /// Replace the grains detected on the host. Reply when the masters have committed them.
     NewFacts(Map, oneshot::Sender<Result<(), AgentLoopError>>),
 }
 
-/// The way to the loop.
+/// The handle through which a function that runs inside the agent sends requests to the agent's
+/// loop.
 #[derive(Clone)]
 pub(super) struct LoopHandle {
     pub(super) asks: mpsc::Sender<Ask>,
@@ -46,20 +49,25 @@ pub(super) struct LoopHandle {
 }
 
 impl LoopHandle {
-    /// Asks, and waits for the answer.
+    /// Sends a request to the agent's loop and waits for the reply. `make_request` builds the
+    /// request around the reply channel.
+    ///
+    /// Fails if the agent is stopping.
     pub(super) async fn ask<T>(
         &self,
-        make: impl FnOnce(oneshot::Sender<T>) -> Ask,
+        make_request: impl FnOnce(oneshot::Sender<T>) -> Ask,
     ) -> Result<T, FunctionError> {
-        let (reply, answer) = oneshot::channel();
-        self.tell(make(reply)).await?;
-        answer.await.map_err(|_| FunctionError::Failed("the minion is stopping".into()))
+        let (reply, response) = oneshot::channel();
+        self.tell(make_request(reply)).await?;
+        response.await.map_err(|_| FunctionError::Failed("the minion is stopping".into()))
     }
 
-    /// Asks for something that has no answer.
-    pub(super) async fn tell(&self, ask: Ask) -> Result<(), FunctionError> {
+    /// Sends a request to the agent's loop without waiting for a reply.
+    ///
+    /// Fails if the agent is stopping.
+    pub(super) async fn tell(&self, request: Ask) -> Result<(), FunctionError> {
         self.asks
-            .send(ask)
+            .send(request)
             .await
             .map_err(|_| FunctionError::Failed("the minion is stopping".into()))
     }

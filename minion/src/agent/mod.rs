@@ -1,23 +1,23 @@
-//! The agent: one loop that keeps a minion attached to a master, takes jobs, and delivers their
-//! outcomes.
+//! The agent: the event loop that keeps a minion attached to a master, accepts jobs, and delivers
+//! their outcomes.
 //!
-//! ```text
-//!              ┌────────────────────────── run: the loop ──────────────────────────┐
-//!   master ◀──▶│ connection   session + fan-out of one attached master             │
-//!  another ◀──▶│ standby      the standby session, and moves                       │
-//!              │ core         rules, journal, outbox, delivery: what is decided    │──▶ executor (supervisors)
-//!              │ outcomes     what is over: to the disk, and off it once committed │
-//!              │ calls        what is asked of the master, and its answers         │
-//!              │ hear         what the master says; standstill: how old that may be│
-//!              └── loop_handle ◀── inside: mine.*, saltutil.*, grains.setval ──────┘
-//! ```
+//! - `run` is the loop itself.
+//! - `connection` holds the session and fan-out subscription of one master.
+//! - `standby` maintains a standby session with a second master, and moves between masters.
+//! - `incoming` handles the master's messages, and `stall` estimates how stale they may be.
+//! - `core` holds the agent's state (rules, journal, outbox, delivery queue), carries out decisions
+//!   and passes jobs to the executor.
+//! - `outcomes` stores the outcomes of finished jobs, and deletes them once they are committed.
+//! - `calls` sends requests to the master and handles the responses.
+//! - `agent_functions` implements the functions that run inside the agent, such as `mine.*`,
+//!   `saltutil.*` and `grains.setval`. They reach the loop through `loop_handle`.
 //!
-//! **Invariants.** One task owns all state; nothing is shared. What was decided is on disk before
-//! it is done, and what was done is told only after it is on disk. Nothing depends on a message
-//! arriving: masters offer again, the agent asks again.
+//! **Invariants.** One task owns all of the agent's state. A decision is written to disk before it
+//! is carried out, and a result is written to disk before it is reported. Nothing depends on any
+//! single message arriving, because masters repeat their offers and the agent repeats its requests.
 //!
-//! **It refuses** to obey a master that is not in the master list, and to forget an outcome that is
-//! not committed.
+//! The agent never obeys a master that is not in the master list, and never discards an uncommitted
+//! outcome.
 
 mod asks;
 mod calls;
@@ -52,72 +52,77 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-/// Why an agent does not start. One line each.
+/// The reason why the minion's agent could not start. Each message is a single line.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// No CA is pinned.
+    /// The configuration has no `ca_fingerprint`.
     #[error(
         "ca_fingerprint is not set: put the fingerprint that `saltern cluster status` shows into \
          the configuration"
     )]
     NoPin,
-    /// No master is configured.
+    /// The configuration names no master.
     #[error(
         "no master is configured: set `master: [HOST, …]` in the configuration or give --master"
     )]
     NoMaster,
-    /// The data directory cannot be used.
+    /// The data directory could not be read or written.
     #[error(transparent)]
     Directory(#[from] DirectoryError),
-    /// The journal cannot be used.
+    /// The journal of jobs could not be read or written.
     #[error(transparent)]
     Journal(#[from] JournalError),
-    /// The outbox cannot be used.
+    /// The outbox of job outcomes could not be read or written.
     #[error(transparent)]
     Outbox(#[from] OutboxError),
 }
 
-/// How an agent is doing.
+/// A snapshot of the agent's connection to the masters and of its jobs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Status {
-    /// The fingerprint of its key.
+    /// The fingerprint of the minion's key.
     pub fingerprint: Fingerprint,
-    /// The master that it is attached to and obeys.
+    /// The master that the minion is attached to and obeys, if any.
     pub attached: Option<Attached>,
-    /// What the truth thinks of its key, as far as it has heard.
+    /// The status of the minion's key, as last reported by a master. `None` if no master has
+    /// reported it.
     pub standing: Option<KeyStatus>,
-    /// Whether it gets its master's broadcasts: over the fan-out, or through the session if it
-    /// cannot reach the fan-out.
+    /// Whether the minion receives its master's broadcasts. They arrive over the fan-out, or
+    /// through the session if the fan-out is unreachable.
     pub subscribed: bool,
-    /// The master with which a second session waits.
+    /// The second master, if any, with which the minion holds a standby session for failover.
     pub standby: Option<Attached>,
-    /// How often it has dialled a master to work through; a second session that is waited with does
-    /// not count.
+    /// The number of times that the minion has dialled a master for its primary session. Standby
+    /// sessions are not counted.
     pub attempts: u64,
-    /// Journalled jobs without an outcome.
+    /// The number of jobs that are in the journal and have no outcome yet.
     pub running: usize,
-    /// Outcomes that are not committed yet.
+    /// The number of job outcomes that the masters have not committed yet.
     pub waiting: usize,
 }
 
-/// An attached master.
+/// A master with which the minion has a session.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Attached {
-    /// Its number.
+    /// The ID of the master.
     pub master: MasterId,
-    /// Its name.
+    /// The name of the master.
     pub name: String,
-    /// Where it was dialled.
+    /// The address at which the minion dialled the master.
     pub address: Address,
 }
 
-/// A minion.
+/// The entry point for starting a minion's agent. See [`Agent::start`].
 pub struct Agent;
 
 impl Agent {
-    /// Opens the data directory, settles what an earlier life left open, and starts the loop. `io`
-    /// and `executor` are all that differs between production, a test and the simulation. Has to be
-    /// called inside a runtime.
+    /// Opens the data directory, recovers the jobs that an earlier agent left unfinished, and
+    /// spawns the agent's loop. Must be called inside a Tokio runtime.
+    ///
+    /// Production, tests and the simulation differ only in the `io` and `executor` that they pass.
+    ///
+    /// Fails if the configuration has no CA fingerprint or no master, or if the files in the data
+    /// directory cannot be opened.
     pub fn start(
         config: Config,
         io: Io,
@@ -126,16 +131,18 @@ impl Agent {
         Self::start_inside(config, io, executor, |agent| agent)
     }
 
-    /// As [`Agent::start`], with the loop inside of another future, which decides when it is
-    /// polled.
+    /// Starts the agent like [`Agent::start`], but passes the loop's future through `wrap` before
+    /// spawning it. The wrapper controls when the loop is polled.
+    ///
+    /// Fails in the same cases as [`Agent::start`].
     pub fn start_inside(
         config: Config,
         io: Io,
         executor: Arc<dyn Executor>,
-        inside: impl FnOnce(BoxFuture<'static, ()>) -> BoxFuture<'static, ()>,
+        wrap: impl FnOnce(BoxFuture<'static, ()>) -> BoxFuture<'static, ()>,
     ) -> Result<AgentHandle, StartError> {
-        let (core, inlets) = core::Core::open(config, io, executor)?;
-        let (tell, status) = watch::channel(Status {
+        let (core, receivers) = core::Core::open(config, io, executor)?;
+        let (status_sender, status) = watch::channel(Status {
             fingerprint: core.identity.public_key().fingerprint(),
             attached: None,
             standing: None,
@@ -149,13 +156,16 @@ impl Agent {
         let loop_handle = core.loop_handle.clone();
         let token = CancellationToken::new();
         let tasks = TaskTracker::new();
-        tasks.spawn(inside(run::run(core, inlets, tell, token.clone(), tasks.clone()).boxed()));
+        tasks.spawn(wrap(
+            run::run(core, receivers, status_sender, token.clone(), tasks.clone()).boxed(),
+        ));
         tasks.close();
         Ok(AgentHandle { status, loop_handle, token, tasks })
     }
 }
 
-/// A running agent. Dropping it does not stop the agent; [`AgentHandle::stop`] does.
+/// A handle to a running agent. Dropping the handle does not stop the agent. Call
+/// [`AgentHandle::stop`] for that.
 pub struct AgentHandle {
     status: watch::Receiver<Status>,
     loop_handle: loop_handle::LoopHandle,
@@ -164,41 +174,45 @@ pub struct AgentHandle {
 }
 
 impl AgentHandle {
-    /// How it is doing now.
+    /// Returns the agent's current status.
     pub fn status(&self) -> Status {
         self.status.borrow().clone()
     }
 
-    /// Waits until the loop has answered; for ever if it does not any more.
+    /// Checks that the agent's loop is responsive, by waiting for its reply to an empty request.
+    /// Never returns if the loop has ended or is stuck.
     pub async fn pulse(&self) {
         if self.loop_handle.ask(loop_handle::Ask::Pulse).await.is_err() {
             std::future::pending::<()>().await;
         }
     }
 
-    /// The way of running functions to this agent and its masters.
+    /// Returns the channel through which running functions send requests to this agent and its
+    /// masters.
     pub fn relay(&self) -> Relay {
         inside::relay(self.loop_handle.clone())
     }
 
-    /// Follows how it is doing.
+    /// Returns a receiver that is notified whenever the agent's status changes.
     pub fn watch(&self) -> watch::Receiver<Status> {
         self.status.clone()
     }
 
-    /// Waits until the status fits `wanted` and gives it; `None` if the agent stopped before.
-    pub async fn wait_for(&self, wanted: impl FnMut(&Status) -> bool) -> Option<Status> {
-        self.status.clone().wait_for(wanted).await.ok().map(|status| status.clone())
+    /// Waits until the agent's status satisfies `predicate`, and returns that status. Returns
+    /// `None` if the agent stops first.
+    pub async fn wait_for(&self, predicate: impl FnMut(&Status) -> bool) -> Option<Status> {
+        self.status.clone().wait_for(predicate).await.ok().map(|status| status.clone())
     }
 
-    /// Waits until the loop has ended, which it does by itself only when it panics.
+    /// Waits until the agent's loop has ended. Unless it is stopped, the loop ends only if it
+    /// panics.
     pub async fn ended(&self) {
         let mut status = self.status.clone();
-        // Only the loop's end closes the channel.
+        // The channel closes only when the loop ends.
         while status.changed().await.is_ok() {}
     }
 
-    /// Ends the loop and waits for it. Supervised jobs run on.
+    /// Stops the agent's loop and waits for it to end. Jobs in supervisor processes keep running.
     pub async fn stop(self) {
         self.token.cancel();
         self.tasks.wait().await;

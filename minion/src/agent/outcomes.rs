@@ -1,10 +1,10 @@
-//! What becomes of a job that is over: its outcome goes to the disk, and leaves it once the truth
-//! has it.
+//! Handles finished jobs. An outcome is written to the outbox, and deleted once the masters have
+//! committed it.
 //!
-//! **Invariants.** An outcome that the disk does not take stays in memory and is tried again; what
-//! is settled is journalled before its file goes, and both are tried again until they succeed. So a
-//! disk that was full or read-only for a while costs nothing but the wait, and no restart. A job is
-//! reported as interrupted only when nothing of it lives any more.
+//! **Invariants.** An outcome that cannot be written stays in memory, and the write is retried. A
+//! committed outcome is recorded in the journal before its file is deleted, and both steps are
+//! retried until they succeed. So a disk that is temporarily full or read-only causes only a delay,
+//! and needs no restart. A job is reported as interrupted only when none of its processes is left.
 
 use super::core::{Core, Running};
 use crate::delivery::{Settled, Source};
@@ -15,21 +15,22 @@ use saltern_wire::job::{Outcome, Recorded};
 use saltern_wire::{JobId, fault_point};
 use std::time::Duration;
 
-/// Pause before a disk that refused to let go of committed outcomes is asked again.
+/// The pause before the cleanup of committed outcomes is retried after a disk error.
 const SETTLE_AGAIN: Duration = Duration::from_secs(1);
 
-/// Outcomes that the truth has and the disk still holds.
+/// The cleanup that remains to be done on disk for job outcomes whose delivery is finished.
 #[derive(Default)]
 pub(super) struct Settling {
-    /// In the ledger already, not in the journal.
+    /// The `Settled` entries that are in the in-memory ledger but not yet written to the journal.
     entries: Vec<Entry>,
-    /// Journalled or about to be; their files are still there.
+    /// The delivered outcomes whose files have not been removed yet.
     waiting: Vec<Settled>,
+    /// The time of the next attempt, if the last one failed.
     again: Option<Duration>,
 }
 
 impl Settling {
-    /// When to try again, if need be.
+    /// Returns the time at which a failed cleanup is retried, or `None` if no retry is needed.
     pub(super) fn deadline(&self) -> Option<Duration> {
         self.again
     }
@@ -40,8 +41,8 @@ impl Settling {
 }
 
 impl Core {
-    /// Writes an outcome that the agent made and sends it. On an error it waits in memory and is
-    /// written later.
+    /// Writes an outcome that the agent has produced to the outbox, and queues it for delivery. If
+    /// the write fails, holds the outcome in memory and retries later.
     pub(super) fn put(&mut self, jid: JobId, outcome: Outcome) {
         match self.outbox.put(jid, &outcome) {
             Ok(()) => {
@@ -60,23 +61,26 @@ impl Core {
         }
     }
 
-    /// Looks whether a job that should be over has its outcome; one that runs nowhere and has none
-    /// was interrupted.
+    /// Checks whether job `jid` has finished, and queues its outcome if so. A job that is no longer
+    /// running and has no outcome is reported as interrupted. An unfinished job is polled from now
+    /// on.
     pub(super) fn look_after(&mut self, jid: JobId) {
         let Some(running) = self.running.get_mut(&jid) else { return };
         running.adopted = true;
+
+        // Retry writing an outcome that could not be written before.
         if let Some(outcome) = running.outcome.take() {
             self.put(jid, *outcome);
             return;
         }
 
-        // A job with an outcome is over, even if its lock is still held. One without is looked at
-        // in this order: living first, outcome second, because a supervisor writes the outcome and
-        // dies, never the other way round.
+        // A job with an outcome is finished, even if its supervisor still holds the lock.
         if self.notice(jid) {
             return;
         }
 
+        // If the job is dead, look for its outcome once more. The supervisor may have written it
+        // and exited since the first check.
         match self.executor.is_living(jid) {
             Ok(true) => {}
             Ok(false) if self.notice(jid) => {}
@@ -88,8 +92,10 @@ impl Core {
         }
     }
 
-    /// Picks up the job's outcome from the outbox, if there is one. True if there is nothing more
-    /// to do now.
+    /// Queues the outcome of job `jid` for delivery, if it is in the outbox.
+    ///
+    /// Returns `false` only if there is certainly no outcome. A read error is logged and returns
+    /// `true`, so that the caller does not report the job as interrupted.
     fn notice(&mut self, jid: JobId) -> bool {
         match self.outbox.notice(jid) {
             Ok(false) => false,
@@ -105,12 +111,14 @@ impl Core {
         }
     }
 
-    /// Ends what a job without supervisor and without outcome left running, and then says that it
-    /// was interrupted.
+    /// Reports a job that died without an outcome as interrupted.
+    ///
+    /// If the job has left processes behind, only kills them. The report then waits until a later
+    /// poll finds none.
     fn interrupt(&mut self, jid: JobId) {
         match self.executor.end_remains(jid) {
             Ok(0) => {}
-            // They are looked for again at the next poll.
+            // The next poll checks whether they are gone.
             Ok(count) => {
                 tracing::warn!(%jid, count, "killed processes of a job whose supervisor is gone");
                 return;
@@ -135,7 +143,8 @@ impl Core {
         self.put(jid, interrupted(&function));
     }
 
-    /// What the truth, or the masters' last word, did to outcomes.
+    /// Records that the delivery of these outcomes is finished, because the masters have committed
+    /// or permanently rejected them. Then cleans up their files.
     pub(super) fn settle(&mut self, settled: Vec<Settled>) {
         let jids: Vec<JobId> = settled.iter().map(jid_of).collect();
         self.to_accept.retain(|jid| !jids.contains(jid));
@@ -144,7 +153,8 @@ impl Core {
         self.finish_settled(self.io.clock.monotonic());
     }
 
-    /// Journals what is settled, and lets go of its files. What fails is tried again.
+    /// Writes finished deliveries to the journal, and then removes their files. Schedules a retry
+    /// for any step that fails.
     pub(super) fn finish_settled(&mut self, now: Duration) {
         self.settling.again = None;
         if !self.settling.entries.is_empty() {
@@ -165,20 +175,20 @@ impl Core {
         }
     }
 
-    /// Removes a committed outcome and the marks of its job, or sets aside what the masters refuse
-    /// for good.
+    /// Deletes a committed outcome, or sets aside one that the masters have rejected permanently.
+    /// Then deletes the job's marker files.
     fn let_go(&mut self, settled: &Settled) -> Result<(), OutboxError> {
         match settled {
-            Settled::Done(jid, source, verdict) => {
-                if *source == Source::Disk {
+            Settled::Done(jid, location, verdict) => {
+                if *location == Source::Disk {
                     fault_point!("outbox.remove.before");
                     self.outbox.remove(*jid)?;
                     fault_point!("outbox.remove.after");
                 }
                 note_verdict(*jid, *verdict);
             }
-            Settled::Invalid(jid, source, reason) => {
-                if *source == Source::Disk {
+            Settled::Invalid(jid, location, reason) => {
+                if *location == Source::Disk {
                     self.outbox.set_aside(*jid)?;
                 }
                 tracing::error!(%jid, reason, "the masters refuse an outcome; it is kept aside");
@@ -187,7 +197,8 @@ impl Core {
 
         let jid = jid_of(settled);
 
-        // Only journalled jobs have marks; looking for those of a pure one would cost two syncs.
+        // Only journalled jobs have marker files. Trying to remove them for a pure job would cost
+        // two syncs.
         if matches!(self.rules.ledger().get(jid), Some(Known::Settled { .. }))
             && let Err(error) = self.dir.forget_job(jid)
         {
@@ -204,6 +215,7 @@ fn jid_of(settled: &Settled) -> JobId {
     }
 }
 
+/// Logs the masters' verdict on the outcome of job `jid`.
 fn note_verdict(jid: JobId, verdict: Recorded) {
     match verdict {
         Recorded::Committed | Recorded::Duplicate | Recorded::Part => {

@@ -1,4 +1,5 @@
-//! The calls of running functions, which wait here for a master.
+//! The queue of calls that the agent relays to a master for running functions, such as file reads
+//! and `mine.get`.
 
 use saltern_states::masters::{Answered, PATIENCE};
 use saltern_wire::fetch::FileCall;
@@ -7,16 +8,17 @@ use std::collections::VecDeque;
 use std::time::Duration;
 use tokio::sync::oneshot;
 
-/// Calls that may wait for a master.
+/// The maximum number of calls from running functions that may be queued for a master.
 const WAITING_MAX: usize = 256;
 
-/// How long a read of the mine waits: several elections.
+/// The time for which a `mine.get` call waits for a master, long enough for several Raft elections.
 const MINE_PATIENCE: Duration = Duration::from_secs(20);
 
-/// One call of a function.
+/// A call that the agent relays to a master for a running function.
 pub(super) struct Relayed {
     pub call: Call,
     reply: oneshot::Sender<Answered>,
+    /// The time at which the call fails if it is still queued.
     give_up: Duration,
 }
 
@@ -26,22 +28,24 @@ impl Relayed {
         matches!(self.call, Call::Files(FileCall::Read(_)))
     }
 
-    /// Restarts the time for which the call waits for a master.
+    /// Restarts the call's timeout from `now`.
     pub(super) fn renew(&mut self, now: Duration) {
         self.give_up = now + patience(&self.call);
     }
 
-    /// Tells the function, unless it has ended meanwhile.
+    /// Sends the result to the function that made the call, unless that function has ended.
     pub(super) fn answer(self, answered: Answered) {
         let _ = self.reply.send(answered);
     }
 }
 
-/// The calls that are not on their way.
+/// The queue of calls from running functions that have not been sent to the master yet.
 #[derive(Default)]
 pub(super) struct Waiting(VecDeque<Relayed>);
 
 impl Waiting {
+    /// Queues a call from a running function. Replies with an error instead if the queue is full,
+    /// or if only the agent itself may make this kind of call.
     pub(super) fn handle_call(
         &mut self,
         call: Call,
@@ -65,25 +69,25 @@ impl Waiting {
         }
     }
 
-    /// Queues a call again that was not answered, or was refused for now.
+    /// Puts a call back at the front of the queue, after it timed out or was refused temporarily.
     pub(super) fn handle_unanswered(&mut self, relayed: Relayed) {
         self.0.push_front(relayed);
     }
 
-    /// Takes the first call that `may_go`.
-    pub(super) fn next_call(&mut self, may_go: impl Fn(&Relayed) -> bool) -> Option<Relayed> {
-        let position = self.0.iter().position(may_go)?;
+    /// Removes and returns the first queued call that satisfies `may_send`.
+    pub(super) fn next_call(&mut self, may_send: impl Fn(&Relayed) -> bool) -> Option<Relayed> {
+        let position = self.0.iter().position(may_send)?;
         self.0.remove(position)
     }
 
-    /// Restarts the time for which each call waits for a master.
+    /// Restarts the timeout of every queued call from `now`.
     pub(super) fn renew(&mut self, now: Duration) {
         for relayed in &mut self.0 {
             relayed.renew(now);
         }
     }
 
-    /// Gives up the calls whose time is over.
+    /// Fails the queued calls whose timeout has passed.
     pub(super) fn poll(&mut self, now: Duration) {
         for relayed in std::mem::take(&mut self.0) {
             if now >= relayed.give_up {
@@ -99,6 +103,7 @@ impl Waiting {
     }
 }
 
+/// Returns the time for which `call` may wait for a master.
 fn patience(call: &Call) -> Duration {
     if matches!(call, Call::MineGet { .. }) { MINE_PATIENCE } else { PATIENCE }
 }

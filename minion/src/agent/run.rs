@@ -1,5 +1,8 @@
-//! The loop: chooses a master, attaches, listens to everything at once, and moves on when the
-//! master is gone: to the standby session ([`super::standby`]), or to the next master.
+//! The agent's event loop.
+//!
+//! The loop chooses a master, attaches to it, and waits for events from all sources at once. When
+//! the master is lost, it switches to the standby session ([`super::standby`]) or dials the next
+//! master.
 
 use super::connection::{Connection, Event};
 use super::core::{Core, Inlets};
@@ -20,39 +23,45 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-/// Longest time between two looks at the clock, whatever is due.
+/// The longest time for which the agent's loop sleeps, even if nothing is due.
 const TICK_MAX: Duration = Duration::from_secs(30);
 
-/// How long a minion whose key was refused keeps away before it asks again.
+/// The pause before a minion dials any master again after its key was refused.
 const REFUSED_PAUSE: Duration = Duration::from_secs(10);
 
-/// Where the loop stands with masters.
+/// The status of the minion's primary session with a master.
 pub(super) enum Phase {
-    /// Waits until `at`, or for ever if there is no master at all.
+    /// There is no session. The minion tries to dial a master at the time `at`.
     Away { at: Duration },
-    /// Dials one.
+    /// The minion is dialling the master at `address`.
     Dialling { address: Address, attempt: BoxFuture<'static, Result<Session, Missed>> },
-    /// Attached to one.
+    /// The minion has an open session with a master.
     Attached(Box<Connection>),
 }
 
-/// What woke the loop.
+/// The event that woke the agent's loop.
 enum Wake {
+    /// The agent was told to stop.
     Stop,
+    /// A timer has expired.
     Clock,
+    /// An attempt to open the primary session has finished.
     Dialled(Box<Result<Session, Missed>>),
     Connection(Event),
     Standby(StandbyEvent),
+    /// The executor has reported the end of a job.
     Ended(saltern_wire::JobId),
+    /// A running function has sent a request.
     Asked(Ask),
+    /// A future inside the agent has finished.
     Done(super::core::Done),
 }
 
-/// Why a call brought no session.
+/// The reason why dialling a master did not produce a session.
 pub(super) enum Missed {
-    /// The master has a queue.
+    /// The master is busy, and has given the minion a time slot in which to dial again.
     Slot(Slot),
-    /// It failed.
+    /// The connection or the handshake failed, with this message.
     Failed(String),
 }
 
@@ -62,35 +71,39 @@ impl Missed {
     }
 }
 
+/// The agent's event loop: the agent's state, and its primary and standby sessions.
 pub(super) struct Loop {
     pub(super) core: Core,
     pub(super) phase: Phase,
     pub(super) standby: Standby,
+    /// Whether the minion receives the broadcasts of its primary master.
     pub(super) subscribed: bool,
-    /// An operator sent this minion to the master that it works through: it looks for no better
-    /// one.
+    /// Whether an operator has moved the minion to its current master, in which case the minion
+    /// does not look for a better one.
     pub(super) stay: bool,
     pub(super) tasks: TaskTracker,
-    /// After a refused key: not before this time.
+    /// The earliest time at which the minion may dial again, after a refused key or a lost master.
     pause_until: Duration,
-    /// Why the next master is attached to in the place of one before.
+    /// The reason for leaving the previous master, to be reported to the next one.
     moved: Option<MoveReason>,
-    /// What the session that takes over has been given for returns.
+    /// The credit for job returns, in bytes, that the standby session has received while taking
+    /// over.
     pub(super) credit_standby: Option<u64>,
-    /// How often a master was dialled to work through.
+    /// The number of times that the minion has dialled a master for its primary session.
     pub(super) attempts: u64,
 }
 
-/// Runs until `token` is cancelled.
+/// Runs the agent's event loop until `token` is cancelled, and publishes each change of its status
+/// to `status`.
 pub(super) async fn run(
     core: Core,
-    mut inlets: Inlets,
+    mut receivers: Inlets,
     status: watch::Sender<Status>,
     token: CancellationToken,
     tasks: TaskTracker,
 ) {
     let phase = Phase::Away { at: core.io.clock.monotonic() };
-    let mut this = Loop {
+    let mut agent = Loop {
         core,
         phase,
         standby: Standby::none(),
@@ -103,37 +116,42 @@ pub(super) async fn run(
         attempts: 0,
     };
 
-    let mut now = this.core.io.clock.monotonic();
+    let mut now = agent.core.io.clock.monotonic();
     loop {
-        now = this.note_time(now);
-        this.poll(now);
-        this.publish(&status);
-        let wait = this.deadline(now).saturating_sub(now).min(TICK_MAX);
-        let wake = this.wake(&mut inlets, &token, wait).await;
-        now = this.note_time(now + wait);
+        // Do the work that is due.
+        now = agent.note_time(now);
+        agent.poll(now);
+        agent.publish(&status);
+
+        // Sleep until the next event or deadline.
+        let wait = agent.deadline(now).saturating_sub(now).min(TICK_MAX);
+        let wake = agent.wake(&mut receivers, &token, wait).await;
+        now = agent.note_time(now + wait);
 
         match wake {
             Wake::Stop => break,
             Wake::Clock => {}
-            Wake::Dialled(result) => this.handle_dialled(*result),
-            Wake::Connection(event) => this.handle_event(event),
-            Wake::Standby(StandbyEvent::Dialled(result)) => this.handle_dialled_standby(*result),
-            Wake::Standby(StandbyEvent::Connection(event)) => this.handle_event_standby(event),
-            Wake::Ended(jid) => this.core.look_after(jid),
-            Wake::Asked(ask) => this.core.handle_ask(ask),
-            Wake::Done(done) => this.core.handle_done(done),
+            Wake::Dialled(result) => agent.handle_dialled(*result),
+            Wake::Connection(event) => agent.handle_event(event),
+            Wake::Standby(StandbyEvent::Dialled(result)) => agent.handle_dialled_standby(*result),
+            Wake::Standby(StandbyEvent::Connection(event)) => agent.handle_event_standby(event),
+            Wake::Ended(jid) => agent.core.look_after(jid),
+            Wake::Asked(request) => agent.core.handle_ask(request),
+            Wake::Done(done) => agent.core.handle_done(done),
         }
     }
 
-    if let Err(error) = this.core.journal.rewrite(this.core.rules.ledger()) {
+    // Compact the journal before exiting.
+    if let Err(error) = agent.core.journal.rewrite(agent.core.rules.ledger()) {
         tracing::warn!(%error, "the journal could not be compacted");
     }
 
-    tracing::info!(running = this.core.running.len(), "stopped; supervised jobs go on");
+    tracing::info!(running = agent.core.running.len(), "stopped; supervised jobs go on");
 }
 
 impl Loop {
-    /// The time, which was to be `due` at the latest.
+    /// Returns the current time. If that is much later than `due`, the latest time expected,
+    /// records and logs that the process was stalled.
     fn note_time(&mut self, due: Duration) -> Duration {
         let now = self.core.io.clock.monotonic();
         if let Some(lasted) = self.core.standstill.handle_awake(due, now) {
@@ -145,14 +163,15 @@ impl Loop {
         now
     }
 
+    /// Waits for the next event from any source, for at most `wait`.
     async fn wake(
         &mut self,
-        inlets: &mut Inlets,
+        receivers: &mut Inlets,
         token: &CancellationToken,
         wait: Duration,
     ) -> Wake {
         let phase = &mut self.phase;
-        let master = async {
+        let master_event = async {
             match phase {
                 Phase::Away { .. } => std::future::pending().await,
                 Phase::Dialling { attempt, .. } => Wake::Dialled(Box::new(attempt.await)),
@@ -165,17 +184,19 @@ impl Loop {
         tokio::select! {
             biased;
             () = token.cancelled() => Wake::Stop,
-            Some(jid) = inlets.ended.recv() => Wake::Ended(jid),
-            Some(ask) = inlets.asks.recv() => Wake::Asked(ask),
+            Some(jid) = receivers.ended.recv() => Wake::Ended(jid),
+            Some(request) = receivers.asks.recv() => Wake::Asked(request),
             Some(done) = work.next() => Wake::Done(done),
-            wake = master => wake,
+            wake = master_event => wake,
             event = next_standby(standby) => Wake::Standby(event),
             () = tokio::time::sleep(wait) => Wake::Clock,
         }
     }
 
-    /// Does what is due at `now`, and sends what may go.
+    /// Does all work that is due at `now`: runs timers, dials a master if necessary, checks the
+    /// health of both sessions, and sends pending calls.
     fn poll(&mut self, now: Duration) {
+        // A long broadcast that is still arriving shows that the master is alive on a slow link.
         if let Phase::Attached(connection) = &mut self.phase
             && connection.poll_fanout_progress()
         {
@@ -192,27 +213,32 @@ impl Loop {
         }
 
         if let Phase::Attached(connection) = &mut self.phase {
-            let mut leave = None;
-            let mut useless = None;
-            let mut why = MoveReason::Lost;
+            let mut leave_reason = None;
+            let mut unusable_reason = None;
+            let mut move_reason = MoveReason::Lost;
+
+            // Forget the master's earlier failures once the session has lasted long enough.
             if connection.vitals.poll_stable(now) {
                 self.core.candidates.handle_stable(&connection.address);
             }
-            if connection.admit_by.is_some_and(|by| now >= by) {
-                leave = Some(self.core.not_admitted(connection));
+
+            // The master must be in a master list that is, and stays, proven to be the newest.
+            if connection.admit_by.is_some_and(|deadline| now >= deadline) {
+                leave_reason = Some(self.core.not_admitted(connection));
             }
-            if let Some(question) = self.core.ask_newest(false, now) {
-                connection.send(question);
+            if let Some(request) = self.core.ask_newest(false, now) {
+                connection.send(request);
             }
 
             if connection.admit_by.is_none() && !self.core.holds_newest(now) {
-                leave = Some(
+                leave_reason = Some(
                     "no majority of the masters has confirmed the master list within \
                      auth_max_stale_seconds"
                         .to_owned(),
                 );
             }
 
+            // Check the master's signs of life, and ping it if necessary.
             match connection.vitals.poll(now) {
                 Pulse::Fine => {}
                 Pulse::Ping(sequence) => {
@@ -220,48 +246,53 @@ impl Loop {
                     let round_trip_us =
                         round_trip.and_then(|shortest| u64::try_from(shortest.as_micros()).ok());
                     if !connection.send(ToMaster::Ping { sequence, round_trip_us }) {
-                        leave = Some("it does not drain its queue".to_owned());
+                        leave_reason = Some("it does not drain its queue".to_owned());
                     }
                 }
-                Pulse::Gone(reason) => leave = Some(reason),
+                Pulse::Gone(reason) => leave_reason = Some(reason),
                 Pulse::NoQuorum(since) => {
-                    useless =
+                    unusable_reason =
                         Some(format!("no quorum for {} s, another may have one", since.as_secs()));
                 }
             }
 
             if let Some(since) = self.core.poll_refused(now) {
-                useless =
+                unusable_reason =
                     Some(format!("it has taken no call for {} s, another may", since.as_secs()));
             }
 
-            if let Some(reason) = useless {
-                // One that says that it has a quorum is better than one that is only not known to
-                // have none.
-                let waits = self.standby.ready().is_some_and(|standby| standby.vitals.has_quorum());
-                if self.core.candidates.handle_useless(&connection.address, now) || waits {
-                    (why, leave) = (MoveReason::Useless, Some(reason));
+            // Leave a master that is alive but unusable only if there is an alternative.
+            if let Some(reason) = unusable_reason {
+                // A standby master that reports a quorum always counts as an alternative.
+                let standby_has_quorum =
+                    self.standby.ready().is_some_and(|standby| standby.vitals.has_quorum());
+                if self.core.candidates.handle_useless(&connection.address, now)
+                    || standby_has_quorum
+                {
+                    move_reason = MoveReason::Useless;
+                    leave_reason = Some(reason);
                 }
             }
 
-            if leave.is_none() && connection.admit_by.is_none() {
+            // Send the status report and pending calls, if the master is trusted.
+            if leave_reason.is_none() && connection.admit_by.is_none() {
                 connection.report(&self.core.report);
                 for message in self.core.next_calls(self.subscribed, now) {
                     if !connection.send(message) {
-                        leave = Some("it does not drain its queue".to_owned());
+                        leave_reason = Some("it does not drain its queue".to_owned());
                     }
                 }
             }
 
-            if let Some(reason) = leave {
-                self.leave(&reason, None, why, now);
+            if let Some(reason) = leave_reason {
+                self.leave(&reason, None, move_reason, now);
             }
         }
 
         self.poll_standby(now);
     }
 
-    /// When [`Loop::poll`] has something to do again.
+    /// Returns the next time at which [`Self::poll`] has work to do.
     fn deadline(&self, now: Duration) -> Duration {
         let master = match &self.phase {
             Phase::Away { at } => Some(*at),
@@ -278,7 +309,8 @@ impl Loop {
         deadlines.into_iter().flatten().min().unwrap_or(now + TICK_MAX)
     }
 
-    /// Starts a session with the best master, or waits until there is one to try.
+    /// Starts dialling the best master. If no master may be dialled yet, schedules the next attempt
+    /// instead.
     fn dial(&mut self, now: Duration) {
         let Some(choice) = self.core.candidates.choose(now) else {
             self.phase = Phase::Away { at: now + TICK_MAX };
@@ -294,6 +326,8 @@ impl Loop {
         self.phase = Phase::Dialling { address: choice.address, attempt };
     }
 
+    /// Handles the result of dialling a master for the primary session. Attaches on success, and
+    /// otherwise records when that master may be dialled again.
     fn handle_dialled(&mut self, result: Result<Session, Missed>) {
         let now = self.core.io.clock.monotonic();
         let Phase::Dialling { address, .. } =
@@ -314,13 +348,15 @@ impl Loop {
             }
             Ok(session) => {
                 self.core.report.congestion_refusal = self.core.io.transport.congestion_refusal();
-                let patience = self.core.patience();
-                let mut connection = Connection::new(session, address, patience, now, &self.tasks);
+                let timeouts = self.core.patience();
+                let mut connection = Connection::new(session, address, timeouts, now, &self.tasks);
                 self.core.handle_session(&mut connection, now);
+
+                // Introduce the minion, and request proof of the newest master list if that is due.
                 let attach = self.core.attach(SessionRole::Primary { moved: self.moved.take() });
                 connection.send(attach);
-                if let Some(question) = self.core.ask_newest(true, now) {
-                    connection.send(question);
+                if let Some(request) = self.core.ask_newest(true, now) {
+                    connection.send(request);
                 }
 
                 let master = connection.certificate.master;
@@ -331,12 +367,16 @@ impl Loop {
         }
     }
 
+    /// Handles one event on the primary session, and leaves the master or starts a move if the
+    /// event requires it.
     fn handle_event(&mut self, event: Event) {
         let now = self.core.io.clock.monotonic();
         let Phase::Attached(connection) = &mut self.phase else { return };
         let mut is_master_list = false;
         let mut is_congested = false;
-        let fate = match event {
+
+        // Pass the event to its handler. Broadcasts are ignored until the master is trusted.
+        let action = match event {
             Event::Session(message) => {
                 is_master_list = matches!(*message, ToMinion::MasterList(_));
                 is_congested = matches!(*message, ToMinion::Receiving);
@@ -358,6 +398,7 @@ impl Loop {
             Event::Lost(cause) => Fate::Leave(cause),
         };
 
+        // Apply the event's side effects on counters, timeouts and the standby session.
         if let Phase::Attached(connection) = &self.phase {
             self.core.frames_refused.handle_current(connection.frames_refused());
         }
@@ -368,18 +409,18 @@ impl Loop {
             self.review_standby(now);
         }
 
-        match fate {
+        match action {
             Fate::Stay => {}
             Fate::Leave(reason) => self.leave(&reason, None, MoveReason::Lost, now),
             Fate::Bye(reason, retry_after) => {
                 self.leave(&reason, Some(retry_after), MoveReason::Drain, now)
             }
-            Fate::Move(wish) => self.handle_wish(wish, now),
+            Fate::Move(request) => self.handle_wish(request, now),
         }
     }
 
-    /// Gives more time to everything that shares the link with a long message that is advancing
-    /// slowly.
+    /// Extends the timeouts of both sessions and of all calls, because they share the link with a
+    /// long message that is making slow progress.
     fn handle_congestion(&mut self, now: Duration) {
         if let Phase::Attached(connection) = &mut self.phase {
             connection.vitals.handle_congestion(now);
@@ -390,12 +431,16 @@ impl Loop {
         self.core.calls.handle_congestion(now);
     }
 
-    /// Drops the connection; what was on its way waits again.
+    /// Closes the primary session, and queues its calls in flight again. Switches to the standby
+    /// session if one is ready, and otherwise prepares to dial another master.
+    ///
+    /// `reason` is for the log, and `move_reason` is reported to the next master. `retry_after` is
+    /// set if the master itself asked the minion to stay away for that long.
     pub(super) fn leave(
         &mut self,
         reason: &str,
         retry_after: Option<Duration>,
-        why: MoveReason,
+        move_reason: MoveReason,
         now: Duration,
     ) {
         let Phase::Attached(connection) =
@@ -405,18 +450,20 @@ impl Loop {
         };
 
         self.subscribed = false;
-        let lived = now.saturating_sub(connection.vitals.attached());
+        let session_age = now.saturating_sub(connection.vitals.attached());
         let master = connection.certificate.master;
         let address = connection.address.clone();
-        tracing::warn!(%master, %address, reason, lived_ms = lived.as_millis(), "left");
+        tracing::warn!(%master, %address, reason, lived_ms = session_age.as_millis(), "left");
         self.core.frames_refused.handle_current(connection.frames_refused());
         self.core.frames_refused.handle_ended();
-        let window = connection.vitals.window();
+        let reconnect_window = connection.vitals.window();
         drop(connection);
         self.core.handle_session_over();
 
+        // Only a minion with an accepted key keeps its standby session.
         match self.core.standing {
-            // The truth has spoken: asking every other master at once would change nothing.
+            // The cluster has refused the key, so dialling the other masters right away is
+            // pointless.
             Some(KeyStatus::Rejected | KeyStatus::Denied | KeyStatus::Cloned) => {
                 self.pause_until = now + REFUSED_PAUSE;
                 self.standby = Standby::none();
@@ -425,27 +472,28 @@ impl Loop {
             Some(KeyStatus::Accepted { .. }) => {}
         }
 
+        // Record when this master may be dialled again.
         match retry_after {
-            None => self.fail(&address, lived, now),
+            None => self.fail(&address, session_age, now),
             Some(retry_after) => {
                 let random = u64::from_be_bytes(draw(self.core.io.entropy.as_ref()));
-                self.core.candidates.handle_bye(&address, retry_after, lived, now, random);
+                self.core.candidates.handle_bye(&address, retry_after, session_age, now, random);
             }
         }
 
         self.stay = false;
-        if !self.promote(why, now) {
-            self.moved = Some(why);
+        if !self.promote(move_reason, now) {
+            self.moved = Some(move_reason);
             self.adopt_dialling();
-            // Thousands may have lost the same master in this moment: it said itself how they are
-            // to spread.
+            // Thousands of minions may have lost this master at the same moment. Spread their
+            // reconnects over the window that the master announced.
             let random = self.core.random();
-            self.pause_until = self.pause_until.max(now + jittered(window, random));
+            self.pause_until = self.pause_until.max(now + jittered(reconnect_window, random));
         }
     }
 
-    /// Works through `connection` from now on; the one before is closed, and what was on its way
-    /// waits again.
+    /// Makes `connection` the primary session. Closes the previous primary session, and queues its
+    /// calls in flight again.
     pub(super) fn replace_primary(&mut self, connection: Box<Connection>) {
         if let Phase::Attached(old) =
             std::mem::replace(&mut self.phase, Phase::Attached(connection))
@@ -456,11 +504,14 @@ impl Loop {
         self.core.handle_session_over();
     }
 
-    fn fail(&mut self, address: &Address, lived: Duration, now: Duration) {
+    /// Records that the master at `address` has failed, after a session that lasted `session_age`
+    /// (zero if none was opened).
+    fn fail(&mut self, address: &Address, session_age: Duration, now: Duration) {
         let random = u64::from_be_bytes(draw(self.core.io.entropy.as_ref()));
-        self.core.candidates.handle_failure(address, lived, now, random);
+        self.core.candidates.handle_failure(address, session_age, now, random);
     }
 
+    /// Publishes the agent's current status. Watchers are notified only if it has changed.
     fn publish(&self, status: &watch::Sender<Status>) {
         let attached = match &self.phase {
             Phase::Attached(connection) if connection.admit_by.is_none() => {
@@ -469,7 +520,7 @@ impl Loop {
             Phase::Attached(_) | Phase::Away { .. } | Phase::Dialling { .. } => None,
         };
 
-        let now = Status {
+        let current = Status {
             fingerprint: status.borrow().fingerprint,
             attached,
             standing: self.core.standing,
@@ -480,9 +531,9 @@ impl Loop {
             waiting: self.core.delivery.len(),
         };
 
-        status.send_if_modified(|before| {
-            let changed = *before != now;
-            *before = now;
+        status.send_if_modified(|published| {
+            let changed = *published != current;
+            *published = current;
             changed
         });
     }
@@ -496,7 +547,8 @@ fn name_of(connection: &Connection) -> Attached {
     }
 }
 
-/// Opens a session with the master at `address`. A name is looked up anew each time.
+/// Returns a future that opens a session with the master at `address`. A host name is resolved
+/// again on every attempt.
 pub(super) fn dialling(
     core: &mut Core,
     address: &Address,
@@ -522,15 +574,16 @@ pub(super) fn dialling(
             }
         };
 
-        // The master has answered and may be busy with a whole fleet: starting over costs both
-        // sides more than waiting.
+        // Allow twice the time for the handshake. The master is reachable and may be busy with a
+        // whole fleet, so starting over would cost both sides more than waiting.
         let session =
             Session::open_at_slot(link, &credentials, ticket, io.entropy.as_ref(), timeout * 2)
                 .await;
-        session.map_err(|error| match error {
-            SessionError::Slot { slot, .. } => Missed::Slot(slot),
-            error => Missed::failed(error),
-        })
+        match session {
+            Ok(session) => Ok(session),
+            Err(SessionError::Slot { slot, .. }) => Err(Missed::Slot(slot)),
+            Err(error) => Err(Missed::failed(error)),
+        }
     };
 
     attempt.boxed()

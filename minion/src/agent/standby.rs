@@ -1,26 +1,27 @@
-//! A minion's standby session: a second one, with another master, ready to replace the primary
-//! session.
+//! The minion's standby session: a second session, with another master, that is ready to replace
+//! the primary session.
 //!
-//! ```text
-//!   Waiting ─▶ Dialling ─▶ Open, standby ──────── primary lost, or called dead and silent ─▶ it is the primary one, at once
-//!      ▲         ▲  │           │
-//!      │         │  │           └─ Move ─▶ Open, takeover ─▶ its fan-out stands ─▶ it is the primary one; the old one is left
-//!      │         │  └─ a move, and the master has a queue ─▶ Expected ─┐
-//!      │         └────────────────────── its slot ─────────────────────┘
-//!      └── lost, refused, no longer the one that is wanted
-//! ```
+//! The session goes from `Waiting` through `Dialling` to `Open`. It returns to `Waiting` if it is
+//! lost or refused, or if another master becomes the better choice. An open session can become the
+//! primary one in two ways:
+//!
+//! - **Failover.** The primary session is lost, or its master is reported dead and does not answer
+//!   a ping. The standby session becomes the primary one immediately.
+//! - **Takeover.** A master requests a move. The second session subscribes to its master's fan-out,
+//!   and only then replaces the primary session. If the new master is busy, the session waits in
+//!   `Scheduled` for its time slot and dials again.
 //!
 //! **Invariants.** The standby session carries only pings until it is needed. A move connects
-//! before it disconnects: the minion works through the old master until the new fan-out is up, and
-//! stays there if that fails. When other masters report a master as dead, the minion pings it once
-//! more before believing them.
+//! before it disconnects: the minion uses the old master until the new fan-out is up, and stays
+//! there if that fails. When other masters report a master as dead, the minion pings it once more
+//! before believing them.
 //!
-//! Behind a proxy the minion cannot always tell which master an address leads to. If another master
-//! answers, it closes that session before it attaches and dials again, a bounded number of times
-//! ([`crate::attach::Search`]).
+//! Behind a proxy, the minion cannot always predict which master an address leads to. If the wrong
+//! master answers, the minion closes that session before attaching and dials again, a bounded
+//! number of times ([`crate::attach::Search`]).
 //!
-//! **It refuses** a standby session with the primary session's master, under any address, or with a
-//! master outside the master list.
+//! The minion never opens a standby session with its primary master, under any address, or with a
+//! master that is not in the master list.
 
 use super::connection::{Connection, Event};
 use super::core::Core;
@@ -35,54 +36,60 @@ use saltern_wire::io::draw;
 use saltern_wire::session::{KeyStatus, MoveReason, SessionRole, ToMaster, ToMinion};
 use std::time::Duration;
 
-/// How often it is looked at whether the session that waits is still with the right master: round
-/// trips change in minutes.
+/// The interval for checking whether the standby session is still with the best master. Round-trip
+/// times change over minutes.
 const REVIEW_EVERY: Duration = Duration::from_secs(30);
 
-/// Why a master is left on a master list that the other session brought.
+/// The reason that is logged for leaving a master after the other session has delivered a master
+/// list without it.
 const REMOVED: &str = "it was removed from the master list";
 
-/// What the second session is for.
+/// The purpose of the minion's second session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Purpose {
-    /// It waits. Whether the minion would rather work through it.
+    /// The session is idle, and is kept ready for failover.
     Standby {
-        /// As was last told.
+        /// Whether the minion would prefer this master to its primary one, as last reported to this
+        /// master.
         preferred: bool,
     },
-    /// It is about to take over, until then at most.
+    /// The session is about to replace the primary session.
     Takeover {
-        /// Why.
+        /// The reason for the move.
         reason: MoveReason,
-        /// Until when.
+        /// The time at which the takeover is abandoned if it is not complete.
         by: Duration,
     },
 }
 
-/// Where the second session stands.
+/// The status of the minion's second session, which can replace the primary session with another
+/// master.
 pub(super) enum Standby {
-    /// There is none. When to look for one; not before there is a primary one, if never was said.
+    /// There is no second session. The minion looks for a master at the time `at`. `None` means
+    /// that the time is chosen once the primary session is ready.
     Waiting { at: Option<Duration> },
-    /// It is on its way.
+    /// The minion is dialling a master for the second session.
     Dialling {
         wanted: StandbyTarget,
         purpose: Purpose,
         attempt: BoxFuture<'static, Result<Session, Missed>>,
     },
-    /// The master that this minion is to move to has a queue, and expects it at `at`. The move is
-    /// to be over at `by`.
+    /// The master that the minion is moving to is busy, and has told it to dial again at the time
+    /// `at`. The move must be complete by the time `by`.
     Expected { wanted: StandbyTarget, reason: MoveReason, at: Duration, by: Duration },
-    /// It stands.
+    /// The second session is open. `accepted` is whether its master has confirmed the minion's key.
+    /// `review` is the time at which the choice of master is next checked.
     Open { connection: Box<Connection>, purpose: Purpose, accepted: bool, review: Duration },
 }
 
 impl Standby {
-    /// Nothing, and nothing planned.
+    /// Returns the status with no second session and no attempt scheduled.
     pub(super) fn none() -> Self {
         Self::Waiting { at: None }
     }
 
-    /// The master of a standby session that could take over now.
+    /// Returns the connection of the second session if it could take over now, which means that it
+    /// is open and its master has accepted the minion's key.
     pub(super) fn ready(&self) -> Option<&Connection> {
         match self {
             Self::Open { connection, accepted: true, .. } => Some(connection),
@@ -95,21 +102,26 @@ impl Standby {
 }
 
 impl Loop {
-    /// Does what is due for the second session.
+    /// Does the work that is due for the standby session: schedules or starts dialling, or checks
+    /// the health of an open session.
     pub(super) fn poll_standby(&mut self, now: Duration) {
-        let hasty = self.standby.ready().is_some();
+        // With a standby ready, failover is cheap, so give up on a silent primary master sooner.
+        let has_ready_standby = self.standby.ready().is_some();
         if let Phase::Attached(connection) = &mut self.phase {
-            connection.vitals.set_hasty(hasty);
+            connection.vitals.set_hasty(has_ready_standby);
         }
 
-        if let Standby::Expected { wanted, reason, at, by } = &self.standby
+        // Dial a busy master again when its time slot has come.
+        if let Standby::Expected { wanted: target, reason, at, by } = &self.standby
             && now >= *at
         {
-            let wanted = wanted.clone();
+            let target = target.clone();
             let purpose = Purpose::Takeover { reason: *reason, by: *by };
-            return self.dial_standby(wanted, purpose);
+            self.dial_standby(target, purpose);
+            return;
         }
 
+        // Without a working primary session, only a takeover continues.
         let Some(primary) = self.ready_primary() else {
             match &self.standby {
                 // Drop a standby whose primary session is gone.
@@ -124,6 +136,8 @@ impl Loop {
             return;
         };
 
+        // Schedule an attempt, dial the best other master when it is due, or maintain the open
+        // session.
         match &mut self.standby {
             Standby::Waiting { at: None } => {
                 let delay = self.core.standby_delay();
@@ -131,14 +145,14 @@ impl Loop {
             }
             Standby::Waiting { at: Some(at) } if now >= *at => {
                 match self.core.candidates.standby(primary, self.stay, now) {
-                    Some(wanted) => {
-                        let purpose = Purpose::Standby { preferred: wanted.preferred };
-                        self.dial_standby(wanted, purpose);
+                    Some(target) => {
+                        let purpose = Purpose::Standby { preferred: target.preferred };
+                        self.dial_standby(target, purpose);
                     }
                     None => {
-                        let again =
+                        let retry_at =
                             self.core.candidates.standby_again(now).unwrap_or(now + REVIEW_EVERY);
-                        self.standby = Standby::Waiting { at: Some(again) };
+                        self.standby = Standby::Waiting { at: Some(retry_at) };
                     }
                 }
             }
@@ -149,67 +163,84 @@ impl Loop {
         }
     }
 
-    /// The master of the primary session, once a second one makes sense.
+    /// Returns the primary session's master if the minion should have a standby session now. That
+    /// requires standby sessions to be enabled, and the primary session to be trusted, accepted and
+    /// subscribed.
     fn ready_primary(&self) -> Option<MasterId> {
         let Phase::Attached(connection) = &self.phase else { return None };
         let ready = self.subscribed && self.core.is_accepted() && connection.admit_by.is_none();
         (self.core.config.standby && ready).then_some(connection.certificate.master)
     }
 
+    /// Checks the open second session, and pings its master if necessary. Closes the session if the
+    /// master is unhealthy or a takeover has timed out, and redials if another master has become
+    /// the better choice.
+    ///
+    /// `primary` is the primary session's master, if that session is ready.
     fn poll_open(&mut self, primary: Option<MasterId>, now: Duration) {
         let Standby::Open { connection, purpose, review, .. } = &mut self.standby else { return };
         if connection.vitals.poll_stable(now) {
             self.core.candidates.handle_stable(&connection.address);
         }
 
-        let mut over = None;
+        // Check the master's signs of life.
+        let mut close_reason = None;
         match connection.vitals.poll(now) {
             Pulse::Fine => {}
             Pulse::Ping(sequence) => {
                 if !connection.send(ToMaster::Ping { sequence, round_trip_us: None }) {
-                    over = Some("it does not drain its queue".to_owned());
+                    close_reason = Some("it does not drain its queue".to_owned());
                 }
             }
-            Pulse::Gone(reason) => over = Some(reason),
-            Pulse::NoQuorum(since) => over = Some(format!("no quorum for {} s", since.as_secs())),
+            Pulse::Gone(reason) => close_reason = Some(reason),
+            Pulse::NoQuorum(since) => {
+                close_reason = Some(format!("no quorum for {} s", since.as_secs()))
+            }
         }
 
+        // Enforce the deadline of a takeover, or periodically review the choice of master.
         match (purpose, primary) {
             (Purpose::Takeover { by, .. }, _) if now >= *by => {
-                over = Some("it did not take over in time".to_owned())
+                close_reason = Some("it did not take over in time".to_owned())
             }
             (Purpose::Standby { preferred }, Some(primary)) if now >= *review => {
                 *review = now + REVIEW_EVERY;
                 match self.core.candidates.standby(primary, self.stay, now) {
-                    Some(wanted) if wanted.master == connection.certificate.master => {
-                        if *preferred != wanted.preferred {
-                            *preferred = wanted.preferred;
-                            connection.send(role_of(primary, wanted.preferred));
+                    Some(best) if best.master == connection.certificate.master => {
+                        if *preferred != best.preferred {
+                            *preferred = best.preferred;
+                            connection.send(role_of(primary, best.preferred));
                         }
                     }
-                    Some(wanted) => {
-                        tracing::info!(master = %wanted.master, "the second session is to wait elsewhere");
-                        let purpose = Purpose::Standby { preferred: wanted.preferred };
-                        return self.dial_standby(wanted, purpose);
+                    Some(best) => {
+                        tracing::info!(
+                            master = %best.master,
+                            "the second session is to wait elsewhere"
+                        );
+                        let purpose = Purpose::Standby { preferred: best.preferred };
+                        self.dial_standby(best, purpose);
+                        return;
                     }
-                    // No other master is left, and this one is no longer a master.
-                    None => over = Some("it no longer takes sessions".to_owned()),
+                    // No master is eligible for a standby session any more, not even this one.
+                    None => close_reason = Some("it no longer takes sessions".to_owned()),
                 }
             }
             (Purpose::Takeover { .. } | Purpose::Standby { .. }, _) => {}
         }
 
-        if let Some(reason) = over {
+        if let Some(reason) = close_reason {
             self.leave_standby(&reason, Duration::ZERO, now);
         }
     }
 
-    /// The master list changed: what the second session is for may have changed with it.
+    /// Reconsiders the standby session after a master list has arrived. Closes the session if its
+    /// master was removed, and otherwise schedules a new choice of master.
     pub(super) fn review_standby(&mut self, now: Duration) {
         if let Standby::Open { connection, .. } = &self.standby
             && self.core.rules.trust.place(&connection.certificate) == Place::Absent
         {
-            return self.leave_standby(REMOVED, Duration::ZERO, now);
+            self.leave_standby(REMOVED, Duration::ZERO, now);
+            return;
         }
 
         match &mut self.standby {
@@ -220,8 +251,8 @@ impl Loop {
         }
     }
 
-    /// The second session brought a master list: a primary master that was removed may keep quiet
-    /// about it.
+    /// Leaves the primary master if a master list from the standby session no longer includes it. A
+    /// removed master might never send that list itself.
     fn review_primary(&mut self, now: Duration) {
         if let Phase::Attached(connection) = &self.phase
             && self.core.rules.trust.place(&connection.certificate) == Place::Absent
@@ -230,7 +261,7 @@ impl Loop {
         }
     }
 
-    /// When [`Loop::poll_standby`] has something to do again.
+    /// Returns the next time at which [`Self::poll_standby`] has work to do, if any.
     pub(super) fn deadline_standby(&self) -> Option<Duration> {
         match &self.standby {
             Standby::Waiting { at } => at.filter(|_| self.ready_primary().is_some()),
@@ -251,10 +282,11 @@ impl Loop {
         self.standby = Standby::Dialling { wanted, purpose, attempt };
     }
 
-    /// The dialling of the second session came to an end.
+    /// Handles the result of dialling a master for the second session. Attaches if a suitable
+    /// master has answered, and otherwise dials again or schedules a later attempt.
     pub(super) fn handle_dialled_standby(&mut self, result: Result<Session, Missed>) {
         let now = self.core.io.clock.monotonic();
-        let Standby::Dialling { wanted, purpose, .. } =
+        let Standby::Dialling { wanted: target, purpose, .. } =
             std::mem::replace(&mut self.standby, Standby::none())
         else {
             return;
@@ -262,17 +294,22 @@ impl Loop {
         let Phase::Attached(primary) = &self.phase else { return };
         let primary = primary.certificate.master;
 
+        // If the master is busy, wait for its time slot. If the address failed, try the master's
+        // next address.
         let session = match result {
             Ok(session) => session,
             Err(Missed::Slot(slot)) => {
                 let random = self.core.random();
-                let at = self.core.candidates.handle_slot(&wanted.address, slot, now, random);
+                let at = self.core.candidates.handle_slot(&target.address, slot, now, random);
                 self.standby = match purpose {
                     Purpose::Takeover { reason, by } if at < by => {
-                        Standby::Expected { wanted, reason, at, by }
+                        Standby::Expected { wanted: target, reason, at, by }
                     }
                     Purpose::Takeover { .. } => {
-                        tracing::info!(master = %wanted.master, "did not move: it has no place for this minion in time");
+                        tracing::info!(
+                            master = %target.master,
+                            "did not move: it has no place for this minion in time"
+                        );
                         Standby::Waiting { at: Some(at) }
                     }
                     Purpose::Standby { .. } => Standby::Waiting { at: Some(at) },
@@ -280,113 +317,156 @@ impl Loop {
                 return;
             }
             Err(Missed::Failed(error)) => {
-                tracing::debug!(master = %wanted.address, %error, "could not open a second session");
-                return match self.core.candidates.handle_unanswered(&wanted) {
+                tracing::debug!(
+                    master = %target.address,
+                    %error,
+                    "could not open a second session"
+                );
+                match self.core.candidates.handle_unanswered(&target) {
                     Some(next) => self.dial_standby(next, purpose),
-                    None => self.refuse_standby(wanted.master, Duration::ZERO, now),
-                };
+                    None => self.refuse_standby(target.master, Duration::ZERO, now),
+                }
+                return;
             }
         };
 
         let master = session.certificate.master;
-        let patience = self.core.patience();
-        let patience = if matches!(purpose, Purpose::Standby { .. }) {
-            patience.of_standby()
+        let timeouts = self.core.patience();
+        let timeouts = if matches!(purpose, Purpose::Standby { .. }) {
+            timeouts.of_standby()
         } else {
-            patience
+            timeouts
         };
         let mut connection =
-            Connection::new(session, wanted.address.clone(), patience, now, &self.tasks);
+            Connection::new(session, target.address.clone(), timeouts, now, &self.tasks);
         self.core.handle_session(&mut connection, now);
 
+        // Behind a load balancer, a different master may have answered. Dial again, give up, or
+        // settle for that master.
         let mut purpose = purpose;
-        if master != wanted.master {
+        if master != target.master {
             let is_leaving = matches!(purpose, Purpose::Takeover { .. });
-            match self.core.candidates.search(&wanted, master, primary, is_leaving) {
-                Search::Redial(next) => return self.dial_standby(next, purpose),
+            match self.core.candidates.search(&target, master, primary, is_leaving) {
+                Search::Redial(next) => {
+                    self.dial_standby(next, purpose);
+                    return;
+                }
                 Search::GiveUp => {
-                    let address = &wanted.address;
-                    tracing::warn!(master = %wanted.master, %address, "no second session: only other masters answer");
-                    return self.refuse_standby(wanted.master, REVIEW_EVERY, now);
+                    let address = &target.address;
+                    tracing::warn!(
+                        master = %target.master,
+                        %address,
+                        "no second session: only other masters answer"
+                    );
+                    self.refuse_standby(target.master, REVIEW_EVERY, now);
+                    return;
                 }
                 Search::Settle => {
                     let random = self.core.random();
                     self.core.candidates.handle_standby_failure(
-                        wanted.master,
+                        target.master,
                         Duration::ZERO,
                         now,
                         random,
                     );
 
                     if let Purpose::Standby { preferred } = &mut purpose {
-                        // The next review finds out whether this master is better than the primary
-                        // one, too.
+                        // The next review determines whether this master is better than the primary
+                        // one.
                         *preferred = false;
                     }
                 }
             }
         }
 
+        // The second master must differ from the primary one, and must already be trusted.
         if master == primary || connection.admit_by.is_some() {
-            tracing::warn!(%master, address = %wanted.address, "another master answers there than the master list says");
-            return self.refuse_standby(wanted.master, REVIEW_EVERY, now);
+            tracing::warn!(
+                %master,
+                address = %target.address,
+                "another master answers there than the master list says"
+            );
+            self.refuse_standby(target.master, REVIEW_EVERY, now);
+            return;
         }
 
+        // Attach to the master, in the role that matches the session's purpose.
         let role = match purpose {
             Purpose::Standby { preferred } => SessionRole::Standby { primary, preferred },
             Purpose::Takeover { reason, .. } => SessionRole::Primary { moved: Some(reason) },
         };
         let attach = self.core.attach(role);
         connection.send(attach);
+
         let review = now + REVIEW_EVERY;
         self.credit_standby = None;
         self.standby =
             Standby::Open { connection: Box::new(connection), purpose, accepted: false, review };
     }
 
-    /// There is no second session with this master for a while.
-    fn refuse_standby(&mut self, master: MasterId, asked: Duration, now: Duration) {
+    /// Records that a second session with `master` has failed, and schedules the next attempt. That
+    /// master is avoided for at least `retry_after`.
+    fn refuse_standby(&mut self, master: MasterId, retry_after: Duration, now: Duration) {
         let random = self.core.random();
-        self.core.candidates.handle_standby_failure(master, asked, now, random);
+        self.core.candidates.handle_standby_failure(master, retry_after, now, random);
         let delay = self.core.standby_delay();
         self.standby = Standby::Waiting { at: Some(now + delay) };
     }
 
-    fn leave_standby(&mut self, reason: &str, asked: Duration, now: Duration) {
+    /// Closes the second session for the given `reason`, and avoids its master for at least
+    /// `retry_after`.
+    fn leave_standby(&mut self, reason: &str, retry_after: Duration, now: Duration) {
         let Standby::Open { connection, purpose, .. } =
             std::mem::replace(&mut self.standby, Standby::none())
         else {
             return;
         };
-        tracing::info!(master = %connection.certificate.master, reason, ?purpose, "left the second session");
-        self.refuse_standby(connection.certificate.master, asked, now);
+        tracing::info!(
+            master = %connection.certificate.master,
+            reason,
+            ?purpose,
+            "left the second session"
+        );
+        self.refuse_standby(connection.certificate.master, retry_after, now);
     }
 
-    /// Something happened on the second session.
+    /// Handles one event on the second session.
+    ///
+    /// An idle standby session allows only housekeeping messages. A session that is taking over
+    /// also accepts jobs, and becomes the primary session once it has subscribed to its master's
+    /// broadcasts.
     pub(super) fn handle_event_standby(&mut self, event: Event) {
         let now = self.core.io.clock.monotonic();
         let Standby::Open { connection, purpose, accepted, .. } = &mut self.standby else { return };
-        let takes_over = match purpose {
+        let takeover_reason = match purpose {
             Purpose::Takeover { reason, .. } => Some(*reason),
             Purpose::Standby { .. } => None,
         };
-        let is_master_list = matches!(&event, Event::Session(message) if matches!(**message, ToMinion::MasterList(_)));
+        let is_master_list = matches!(
+            &event,
+            Event::Session(message) if matches!(**message, ToMinion::MasterList(_))
+        );
 
-        let fate = match event {
+        let action = match event {
             Event::Session(message) => match *message {
                 ToMinion::Promote { peer, slot_ms } => {
-                    return self.handle_promote(peer, slot_ms, now);
+                    self.handle_promote(peer, slot_ms, now);
+                    return;
                 }
-                ToMinion::KeyStatus(standing) => {
-                    let is_accepted = matches!(standing, KeyStatus::Accepted { .. });
+                ToMinion::KeyStatus(key_status) => {
+                    let is_accepted = matches!(key_status, KeyStatus::Accepted { .. });
                     *accepted = is_accepted;
-                    connection.vitals.handle_key_status(is_accepted && takes_over.is_some(), now);
+                    connection
+                        .vitals
+                        .handle_key_status(is_accepted && takeover_reason.is_some(), now);
                     if is_accepted {
                         Fate::Stay
                     } else {
                         Fate::Leave("the key is not accepted there".into())
                     }
                 }
+
+                // Housekeeping messages are handled as on the primary session.
                 message @ (ToMinion::Pong { .. }
                 | ToMinion::MasterList(_)
                 | ToMinion::Newest(_)
@@ -395,12 +475,14 @@ impl Loop {
                 | ToMinion::Receiving
                 | ToMinion::Bye { .. }
                 | ToMinion::Move { .. }) => self.core.handle_message(connection, message, now),
-                ToMinion::Credit { bytes } if takes_over.is_some() => {
-                    // Of the session that takes over, not of the one that is worked through until
-                    // then.
+                ToMinion::Credit { bytes } if takeover_reason.is_some() => {
+                    // The credit belongs to this session, so save it until this session is the
+                    // primary one.
                     self.credit_standby = Some(bytes);
                     Fate::Stay
                 }
+
+                // The remaining messages are protocol errors on an idle standby session.
                 ToMinion::Keepalive(_) => {
                     Fate::Leave("it sent a keepalive that was not asked for".into())
                 }
@@ -411,7 +493,7 @@ impl Loop {
                 | ToMinion::Rekey(_)
                 | ToMinion::Offer(_)
                 | ToMinion::Reply { .. }) => {
-                    if takes_over.is_some() {
+                    if takeover_reason.is_some() {
                         self.core.handle_message(connection, message, now)
                     } else {
                         Fate::Leave("it sent a message that belongs on a primary session".into())
@@ -420,7 +502,8 @@ impl Loop {
             },
             Event::Subscribed => {
                 connection.vitals.handle_subscribed(now);
-                return self.take_over(takes_over.unwrap_or(MoveReason::Lost), now);
+                self.take_over(takeover_reason.unwrap_or(MoveReason::Lost), now);
+                return;
             }
             Event::Progress => {
                 connection.vitals.handle_chunk(now);
@@ -430,11 +513,11 @@ impl Loop {
             Event::Lost(cause) => Fate::Leave(cause),
         };
 
-        match fate {
+        match action {
             Fate::Stay => {}
             Fate::Leave(reason) => self.leave_standby(&reason, Duration::ZERO, now),
             Fate::Bye(reason, retry_after) => self.leave_standby(&reason, retry_after, now),
-            Fate::Move(wish) => self.handle_wish_of_standby(wish, now),
+            Fate::Move(request) => self.handle_wish_of_standby(request, now),
         }
 
         if is_master_list {
@@ -442,84 +525,103 @@ impl Loop {
         }
     }
 
-    /// Other masters report that `peer` does not answer. If it is this minion's primary master, the
-    /// minion pings it once more, and switches to the standby session if no answer comes.
+    /// Handles a report from other masters that the master `peer` is down.
+    ///
+    /// If `peer` is this minion's primary master, the minion pings it once more, and switches to
+    /// the standby session if there is no response. `slot_ms` is the delay in milliseconds that the
+    /// standby master has assigned to this minion's switch.
     fn handle_promote(&mut self, peer: MasterId, slot_ms: u64, now: Duration) {
         let Phase::Attached(primary) = &mut self.phase else { return };
         if primary.certificate.master == peer {
-            tracing::info!(master = %peer, slot_ms, "other masters report this master as down: pinging it once more");
+            tracing::info!(
+                master = %peer,
+                slot_ms,
+                "other masters report this master as down: pinging it once more"
+            );
             primary.vitals.handle_doubt(Duration::from_millis(slot_ms), now);
         }
     }
 
-    /// The standby session's master is ready to be the primary one, and better.
-    fn handle_wish_of_standby(&mut self, wish: Wish, now: Duration) {
+    /// Handles a request from the standby session's master to become the primary master.
+    ///
+    /// Starts the takeover if the minion's key is accepted there. A failback is accepted only if
+    /// the minion prefers that master.
+    fn handle_wish_of_standby(&mut self, request: Wish, now: Duration) {
         let Standby::Open { connection, purpose: Purpose::Standby { preferred }, accepted, .. } =
             &self.standby
         else {
             return;
         };
 
-        let own = connection.certificate.master;
-        let welcome = *preferred || wish.reason != MoveReason::Failback;
-        if *accepted && welcome && wish.to.is_none_or(|to| to == own) {
-            self.begin_takeover(wish.reason, wish.by, now);
+        let standby_master = connection.certificate.master;
+        let is_acceptable = *preferred || request.reason != MoveReason::Failback;
+        if *accepted && is_acceptable && request.to.is_none_or(|to| to == standby_master) {
+            self.begin_takeover(request.reason, request.by, now);
         }
     }
 
-    /// Makes the session that waits the one that is about to take over.
-    fn begin_takeover(&mut self, reason: MoveReason, by: Duration, now: Duration) {
-        let patience = self.core.patience();
+    /// Starts turning the idle standby session into the primary session. The takeover must be
+    /// complete by `deadline`.
+    fn begin_takeover(&mut self, reason: MoveReason, deadline: Duration, now: Duration) {
+        let timeouts = self.core.patience();
         let Standby::Open { connection, purpose, .. } = &mut self.standby else { return };
-        *purpose = Purpose::Takeover { reason, by };
-        connection.vitals.handle_promoted(patience, now);
+        *purpose = Purpose::Takeover { reason, by: deadline };
+        connection.vitals.handle_promoted(timeouts, now);
         connection.send(ToMaster::Role(SessionRole::Primary { moved: Some(reason) }));
     }
 
-    /// The primary session's master wants this minion to work through another one.
-    pub(super) fn handle_wish(&mut self, wish: Wish, now: Duration) {
+    /// Handles a request from the primary master to move to another master. Uses the second session
+    /// if it already leads there, and dials the new master otherwise.
+    pub(super) fn handle_wish(&mut self, request: Wish, now: Duration) {
         let Phase::Attached(primary) = &self.phase else { return };
         let primary = primary.certificate.master;
-        if wish.to == Some(primary) {
+        if request.to == Some(primary) {
             return;
         }
 
+        // If the second session is already open with a suitable master, let it take over.
         if let Standby::Open { connection, purpose, accepted: true, .. } = &self.standby
-            && wish.to.is_none_or(|to| to == connection.certificate.master)
+            && request.to.is_none_or(|to| to == connection.certificate.master)
         {
             if matches!(purpose, Purpose::Standby { .. }) {
-                self.begin_takeover(wish.reason, wish.by, now);
+                self.begin_takeover(request.reason, request.by, now);
             }
             return;
         }
 
-        if let Standby::Expected { wanted, reason, by, .. } = &mut self.standby
-            && wish.to.is_none_or(|to| to == wanted.master)
+        if let Standby::Expected { wanted: target, reason, by, .. } = &mut self.standby
+            && request.to.is_none_or(|to| to == target.master)
         {
-            // Already moving there: dialling before the slot would lose the place in the queue.
-            (*reason, *by) = (wish.reason, wish.by);
+            // The minion is already waiting for a time slot at that master. Dialling early would
+            // lose its place in the queue.
+            *reason = request.reason;
+            *by = request.by;
             return;
         }
 
+        // Otherwise, dial the requested master, or the best other one.
         let candidates = &self.core.candidates;
-        let wanted = match wish.to {
+        let target = match request.to {
             Some(master) => candidates.require(master),
             None => {
                 candidates.standby(primary, false, now).or_else(|| candidates.elsewhere(primary))
             }
         };
 
-        match wanted {
-            Some(wanted) => {
-                self.dial_standby(wanted, Purpose::Takeover { reason: wish.reason, by: wish.by })
-            }
+        match target {
+            Some(target) => self
+                .dial_standby(target, Purpose::Takeover { reason: request.reason, by: request.by }),
             None => {
-                tracing::warn!(to = ?wish.to, "asked to move, and no other master is known that takes sessions")
+                tracing::warn!(
+                    to = ?request.to,
+                    "asked to move, and no other master is known that takes sessions"
+                )
             }
         }
     }
 
-    /// The second session is the primary one from now on; the one before is left in order.
+    /// Completes a takeover: makes the second session the primary one, and closes the old primary
+    /// session.
     fn take_over(&mut self, reason: MoveReason, now: Duration) {
         let Standby::Open { connection, .. } =
             std::mem::replace(&mut self.standby, Standby::none())
@@ -529,7 +631,7 @@ impl Loop {
 
         tracing::info!(master = %connection.certificate.master, reason = reason.name(), "moved");
 
-        // Sent by a person, it stays where it was sent until it has to leave.
+        // A minion that an operator has moved stays with that master until it has to leave.
         self.stay = reason == MoveReason::Asked;
         self.subscribed = true;
         self.replace_primary(connection);
@@ -540,29 +642,36 @@ impl Loop {
         self.standby = Standby::Waiting { at: Some(now + self.core.standby_delay()) };
     }
 
-    /// The primary session is lost: the one that waits takes its place at once. Whether there was
-    /// one.
+    /// Makes the standby session the primary one immediately, after the primary session was lost.
+    ///
+    /// Returns `false` if there is no usable standby session, or if the minion's master list is not
+    /// proven to be the newest.
     pub(super) fn promote(&mut self, reason: MoveReason, now: Duration) -> bool {
         if self.standby.ready().is_none() || !self.core.holds_newest(now) {
             return false;
         }
 
-        let patience = self.core.patience();
+        let timeouts = self.core.patience();
         let Standby::Open { mut connection, purpose, .. } =
             std::mem::replace(&mut self.standby, Standby::none())
         else {
             return false;
         };
 
-        // One that is taking over has heard it, and is on its way to its fan-out.
+        // Tell the master about the new role. A session that is taking over has already done so,
+        // and is subscribing to the fan-out.
         if matches!(purpose, Purpose::Standby { .. }) {
-            connection.vitals.handle_promoted(patience, now);
+            connection.vitals.handle_promoted(timeouts, now);
             if !connection.send(ToMaster::Role(SessionRole::Primary { moved: Some(reason) })) {
                 return false;
             }
         }
 
-        tracing::info!(master = %connection.certificate.master, reason = reason.name(), "works through its second session");
+        tracing::info!(
+            master = %connection.certificate.master,
+            reason = reason.name(),
+            "works through its second session"
+        );
         self.subscribed = false;
         self.stay = false;
         if let Some(bytes) = self.credit_standby.take() {
@@ -573,8 +682,8 @@ impl Loop {
         true
     }
 
-    /// The primary session is lost while the second one is being dialled: that one becomes the
-    /// primary one.
+    /// Turns a dialling attempt for the second session, if there is one, into the attempt for the
+    /// primary session. This is used when the primary session is lost.
     pub(super) fn adopt_dialling(&mut self) {
         if let Standby::Dialling { wanted, attempt, .. } =
             std::mem::replace(&mut self.standby, Standby::none())
@@ -586,25 +695,30 @@ impl Loop {
 }
 
 impl Core {
-    /// How long to wait before opening a standby session. The first half of the range is left to
-    /// minions that need a primary session: a minion that has just attached, or lost its standby,
-    /// is seldom the only one.
+    /// Returns a random delay before opening a standby session, in the upper half of
+    /// `standby_delay_max`.
+    ///
+    /// The lower half is left to minions that still need a primary session. When one minion has
+    /// just attached or lost its standby session, many others usually have too.
     fn standby_delay(&self) -> Duration {
         let half = self.config.standby_delay_max / 2;
         half + jittered(half, self.random())
     }
 
-    /// A random number.
+    /// Returns a random number from the agent's source of entropy.
     pub(super) fn random(&self) -> u64 {
         u64::from_be_bytes(draw(self.io.entropy.as_ref()))
     }
 }
 
+/// Returns the message that tells a standby master which master is the primary one, and whether the
+/// minion would prefer the standby master.
 fn role_of(primary: MasterId, preferred: bool) -> ToMaster {
     ToMaster::Role(SessionRole::Standby { primary, preferred })
 }
 
-/// The next event of the second session; never, if there is none.
+/// Waits for the next event of the second session. Never returns if no such session is open or
+/// being dialled.
 pub(super) async fn next_standby(standby: &mut Standby) -> StandbyEvent {
     match standby {
         Standby::Waiting { .. } | Standby::Expected { .. } => std::future::pending().await,
@@ -613,10 +727,10 @@ pub(super) async fn next_standby(standby: &mut Standby) -> StandbyEvent {
     }
 }
 
-/// What happens with the second session.
+/// An event of the minion's second (standby) session.
 pub(super) enum StandbyEvent {
-    /// Its dialling came to an end.
+    /// The attempt to open the session has finished.
     Dialled(Box<Result<Session, Missed>>),
-    /// Something on it.
+    /// An event has occurred on the open session.
     Connection(Event),
 }

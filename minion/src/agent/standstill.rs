@@ -1,46 +1,53 @@
-//! How long this process stood still: stopped by a signal, or starved of CPU. Pure.
+//! Detects when the agent's process was stalled, because a signal stopped it or it was starved of
+//! CPU. This module does no I/O.
 //!
-//! Meanwhile the masters' messages wait in buffers. An offer's time to live counts from when it was
-//! sent, so an offer that is read after a standstill may already have expired.
+//! During a stall, the masters' messages wait in buffers. A job offer's time to live counts from
+//! when it was sent, so an offer that is read after a stall may already have expired.
 //!
-//! **Invariant.** What is read within [`DRAINED`] of a standstill counts as sent before it. An
-//! offer that was sent afterwards loses as much of its time, and the master offers it again.
+//! **Invariant.** A message that is read within [`BUFFER_DRAIN_TIME`] after a stall is assumed to
+//! have been sent before the stall. An offer that was really sent later loses that much of its time
+//! too, and the master offers the job again.
 //!
-//! **It does not see** a standstill that ends before the loop was to wake anyway: one ping's
-//! interval at most.
+//! A stall goes undetected if it ends before the loop was due to wake anyway. Such a stall lasts at
+//! most one ping interval.
 
 use saltern_wire::cast;
 use std::time::Duration;
 
-/// The delay that counts as a standstill: scheduling delays on a busy machine are usually shorter.
+/// The shortest delay of the agent's loop that counts as a stall. Scheduling delays on a busy
+/// machine are usually shorter.
 const NOTICED: Duration = Duration::from_secs(2);
 
-/// How long what lay in the buffers takes to be read.
+/// The time that the agent is assumed to need for reading the messages that were buffered during a
+/// stall.
 const DRAINED: Duration = Duration::from_secs(5);
 
-/// The last standstill.
+/// The most recent stall of the agent's process, used to estimate the age of buffered messages.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Standstill {
+    /// The length of the stall.
     lasted: Duration,
+    /// The time until which incoming messages are assumed to predate the stall.
     until: Duration,
 }
 
 impl Standstill {
-    /// The loop goes on at `now`, and was to do so at `due` at the latest. How long it stood still,
-    /// if that is worth a word.
+    /// Records that the agent's loop woke at `now`, when it should have woken by `due`. Returns the
+    /// delay if it is long enough to count as a stall.
     pub(super) fn handle_awake(&mut self, due: Duration, now: Duration) -> Option<Duration> {
         let late = now.saturating_sub(due);
         if late < NOTICED {
             return None;
         }
 
-        // One behind the other: what lay there before lies there still.
+        // If the buffers from the previous stall have not been drained yet, the two stalls add up.
         let lasted = if now < self.until { self.lasted + late } else { late };
         *self = Self { lasted, until: now + DRAINED };
         Some(late)
     }
 
-    /// How old what is read at `now` may be, in milliseconds.
+    /// Returns how long a message that is read at `now` may have waited in a buffer because of a
+    /// stall, in milliseconds.
     pub(super) fn age_ms(&self, now: Duration) -> u64 {
         let age = if now < self.until { self.lasted } else { Duration::ZERO };
         cast::millis(age)
@@ -53,15 +60,18 @@ mod tests {
 
     #[test]
     fn what_is_read_after_a_standstill_is_as_old_as_that() {
-        let mut stood = Standstill::default();
+        let mut detector = Standstill::default();
         let second = Duration::from_secs(1);
-        assert_eq!(stood.handle_awake(second * 10, second * 11), None, "a busy machine");
-        assert_eq!(stood.age_ms(second * 11), 0);
-        assert_eq!(stood.handle_awake(second * 10, second * 40), Some(second * 30));
-        assert_eq!(stood.age_ms(second * 44), 30_000);
-        assert_eq!(stood.handle_awake(second * 41, second * 44), Some(second * 3));
-        assert_eq!(stood.age_ms(second * 48), 33_000, "once more before all of it was read");
-        assert_eq!(stood.age_ms(second * 49), 0);
-        assert_eq!(stood.handle_awake(second * 60, second * 50), None, "early is not late");
+        assert_eq!(detector.handle_awake(second * 10, second * 11), None, "a busy machine");
+        assert_eq!(detector.age_ms(second * 11), 0);
+
+        assert_eq!(detector.handle_awake(second * 10, second * 40), Some(second * 30));
+        assert_eq!(detector.age_ms(second * 44), 30_000);
+
+        assert_eq!(detector.handle_awake(second * 41, second * 44), Some(second * 3));
+        assert_eq!(detector.age_ms(second * 48), 33_000, "once more before all of it was read");
+        assert_eq!(detector.age_ms(second * 49), 0);
+
+        assert_eq!(detector.handle_awake(second * 60, second * 50), None, "early is not late");
     }
 }

@@ -14,24 +14,27 @@ use saltern_wire::io::{Io, TransportError, draw};
 use saltern_wire::session::Grant;
 use std::time::Duration;
 
-/// The longest pause before the first retry. Ten attempts fit into the first half minute.
+/// The upper limit of the random pause before the first retry of subscribing to a fan-out. With
+/// doubling, ten attempts fit into the first half minute.
 const PAUSE_FIRST: Duration = Duration::from_millis(50);
 
-/// The longest pause, which is how long a minion may take to notice that a firewall was opened.
+/// The longest pause between attempts to subscribe to a fan-out. A minion may take this long to
+/// notice that a firewall was opened.
 const PAUSE_MAX: Duration = Duration::from_secs(300);
 
-/// The number of failures at which the log warns. A balancer before three masters misses that often
-/// for 2 % of the sessions.
+/// The number of failed attempts to subscribe at which a warning is logged. A load balancer in
+/// front of three masters picks the wrong one this many times in a row for 2 % of the sessions.
 const FAILURES_UNTIL_WARNING: u32 = 10;
 
-/// A grant that has not been used yet.
+/// The ongoing attempts to subscribe to a master's fan-out (its broadcast socket), with the access
+/// that the master has granted.
 pub(super) struct Subscription {
     grant: Grant,
     master_key: PublicKey,
     io: Io,
     failures: u32,
-    /// The first failure. Later ones do not replace it, because every change is sent to all
-    /// masters.
+    /// The error of the first failed attempt. Later errors do not replace it, because every change
+    /// is sent to all masters.
     error: Option<String>,
 }
 
@@ -46,7 +49,8 @@ impl Subscription {
         self.error.as_deref()
     }
 
-    /// Returns the next attempt, which begins with the pause that the earlier failures call for.
+    /// Returns a future for the next attempt to subscribe. After earlier failures, the future first
+    /// sleeps for a backoff.
     pub(super) fn attempt(&self) -> BoxFuture<'static, Result<Subscriber, TransportError>> {
         let pause = self.pause();
         let grant = self.grant.clone();
@@ -62,7 +66,7 @@ impl Subscription {
         .boxed()
     }
 
-    /// Draws the pause before the next attempt, or returns `None` before the first one.
+    /// Returns a random pause before the next attempt, or `None` for the first attempt.
     ///
     /// The pause is random because minions that lost the same master would otherwise retry in the
     /// same order, and a round-robin balancer would repeat the same wrong choice for each of them.
@@ -85,7 +89,11 @@ impl Subscription {
         let address = &self.grant.address;
         if self.error.is_none() {
             self.error = Some(error.to_string());
-            tracing::info!(%address, %error, "cannot reach the master's fan-out; jobs come through the session meanwhile");
+            tracing::info!(
+                %address,
+                %error,
+                "cannot reach the master's fan-out; jobs come through the session meanwhile"
+            );
         } else if self.failures == FAILURES_UNTIL_WARNING {
             tracing::warn!(
                 %address,
@@ -95,10 +103,14 @@ impl Subscription {
         }
     }
 
-    /// Ends the attempts after one has succeeded.
+    /// Ends the attempts after one has succeeded, and logs the recovery if earlier attempts failed.
     pub(super) fn handle_success(self) {
         if self.failures > 0 {
-            tracing::info!(address = %self.grant.address, failures = self.failures, "reached the master's fan-out");
+            tracing::info!(
+                address = %self.grant.address,
+                failures = self.failures,
+                "reached the master's fan-out"
+            );
         }
     }
 }

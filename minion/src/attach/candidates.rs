@@ -1,9 +1,14 @@
-//! The masters that may be attached to: whom to dial next, and where the standby session waits.
+//! Tracks the masters that the minion may attach to, and chooses the masters for its primary and
+//! standby sessions.
 //!
-//! Masters and addresses are kept apart. The minion prefers a *master* for its zone, round trip and
-//! rendezvous score, and then looks for an *address* that leads to it ([`super::route`]). Where the
-//! minion reaches the master list's addresses, each master has exactly one, and the distinction
-//! changes nothing.
+//! Masters and addresses are tracked separately. The minion prefers a *master* for its zone,
+//! round-trip time and rendezvous score, and then looks for an *address* that leads to it
+//! ([`super::route`]). If the minion can reach the addresses in the master list, each master has
+//! exactly one address and the distinction makes no difference.
+//!
+//! An address is *doubtful* if only the master list names it, and masters have so far answered only
+//! at other addresses. The minion is then probably behind NAT or a proxy, and dialling the address
+//! would time out.
 
 use super::choice::{Apart, Home, Merit, Place, apart, score};
 use super::route::{Prospect, Route, Routes};
@@ -16,108 +21,128 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-/// Longest wait before a failing master is tried again.
+/// The longest backoff before a failing master is dialled again.
 pub const BACKOFF_MAX: Duration = Duration::from_secs(5);
 
-/// Wait after the second failure; it doubles from there.
+/// The backoff after a master's second consecutive failure. It doubles with each further failure.
 const BACKOFF_FIRST: Duration = Duration::from_millis(250);
 
-/// How long it is remembered that a master was of no use: had no quorum, or refused every call.
+/// The time for which the minion remembers that a master was unusable, because it had no quorum or
+/// refused every call.
 const USELESS_MEMORY: Duration = Duration::from_secs(60);
 
-/// The minion waits for a slot that is at most this far away, and dials no other master, which
-/// would reserve a second slot.
+/// The longest time that the minion waits for a connection slot that a busy master has reserved for
+/// it. Meanwhile it dials no other master, because that would reserve a second slot.
 const SLOT_WORTH_WAITING: Duration = Duration::from_secs(8);
 
-/// Those whom a full queue sent away without a slot come again spread over so long.
+/// The period over which minions spread their retries when a master's connection queue is too full
+/// to give them a slot.
 const FULL_SPREAD: Duration = Duration::from_secs(5);
 
-/// Longest obeyed `retry_after`.
+/// The longest `retry_after` from a master that the minion obeys.
 const STAY_AWAY_MAX: Duration = Duration::from_secs(600);
 
-/// Least pause before a master that failed to hold a standby session is asked again; jitter adds up
-/// to half. A standby session is not urgent, so a restarted master is spared them while its minions
-/// come back.
+/// The minimum pause before the minion tries a master for a standby session again after a failure.
+/// Jitter adds up to half.
+///
+/// Standby sessions are not urgent, so the pause spares a restarted master while its own minions
+/// reconnect.
 const STANDBY_AGAIN: Duration = Duration::from_secs(15);
 
-/// The longest such pause for a master that this minion may have no route to at all. Each attempt
-/// interrupts the standby session.
+/// The longest pause between attempts to open a standby session with a master to which this minion
+/// may have no route. The pause grows because each attempt interrupts the current standby session.
 const STANDBY_AGAIN_MAX: Duration = Duration::from_secs(300);
 
-/// How long a minion that has lost its session tries only addresses that have worked. A doubtful
-/// address blocks it for a whole dial timeout, while a load balancer needs about this long to drop
-/// a dead master.
+/// The time for which a minion that has lost its session avoids addresses that are probably
+/// unreachable.
+///
+/// Dialling such an address blocks the minion for a whole dial timeout, while a load balancer needs
+/// only about this long to drop a dead master.
 const DOUBTFUL_DELAY: Duration = Duration::from_secs(2);
 
-/// Failures that a doubtful address is charged in advance, so that a configured address which
-/// failed once still comes first.
+/// The number of extra failures counted against an address that is probably unreachable, so that a
+/// configured address that has failed once still ranks before it.
 const DOUBTFUL_HANDICAP: u32 = 2;
 
-/// Dials in a search for one master after which an address that leads to a single other master no
-/// longer counts as a possible load balancer. A balancer before three masters that chooses at
-/// random is overlooked in 1 % of the searches.
+/// The number of dials, in a search for one master, after which an address that always leads to the
+/// same other master is no longer suspected to be a load balancer.
+///
+/// A balancer that chooses at random among three masters is overlooked in 1 % of the searches.
 const PROBES_MAX: u32 = 4;
 
-/// Dials through a load balancer after which another master will do for the standby session.
+/// The number of dials through a load balancer after which the minion settles for a different
+/// master than it wanted for its standby session.
 const DIALS_UNTIL_SETTLING: u32 = 8;
 
-/// Dials after which a search for one master is given up. A balancer that chooses at random among
-/// three masters misses that often in 0.2 % of the searches, and among five in 3 %.
+/// The number of dials after which the minion gives up trying to reach one particular master.
+///
+/// A load balancer that chooses at random among three masters misses this often in 0.2 % of the
+/// searches, and among five masters in 3 %.
 const DIALS_MAX: u32 = 16;
 
-/// Round trips that are remembered of a master: the shortest of them is how far it is away, the
-/// others say how busy it was.
+/// The number of round-trip times remembered for each master. The shortest one measures the
+/// master's distance. Longer ones only show that it was busy.
 const ROUND_TRIPS_MAX: usize = 8;
 
-/// Fewer of them say only how busy it was: a master has most to do when its minions come.
+/// The number of round-trip times needed to judge a master's distance. The first few are
+/// unreliable, because a master is busiest while its minions are connecting.
 const ROUND_TRIPS_MIN: usize = 3;
 
-/// For how long they are remembered. A minion never pings a master that seems far away, so it would
-/// seem so for ever.
+/// The time for which a round-trip measurement is remembered. A minion never pings a master that
+/// seems far away, so without expiry that master would seem far away forever.
 const ROUND_TRIP_MEMORY: Duration = Duration::from_secs(600);
 
-/// What is known of one address.
+/// The minion's knowledge of one address: which masters it leads to, and how dialling it has gone.
 #[derive(Debug, Clone, Default)]
 struct Mark {
+    /// Whether the address is in the minion's configuration, as opposed to only in the master list.
     configured: bool,
     route: Route,
+    /// The number of failures of the primary session at this address since the last stable session.
     failures: u32,
-    /// Failed attempts at a standby session since a master last answered here.
+    /// The number of failed attempts to open a standby session since a master last answered at this
+    /// address.
     standby_failures: u32,
+    /// The earliest time at which the address may be dialled again.
     not_before: Duration,
+    /// The time until which the master at this address is assumed to be unusable.
     useless_until: Duration,
-    /// What it gave us for the time `not_before`: it expects us then.
+    /// The ticket for a connection slot that the master has reserved for this minion at
+    /// `not_before`.
     ticket: Option<Ticket>,
 }
 
-/// What is known of one active master.
+/// The minion's knowledge of one active master.
 #[derive(Debug, Clone)]
 struct Master {
     place: Place,
-    /// Its score in this minion's rendezvous order.
+    /// The master's rendezvous hashing score for this minion. Higher is better.
     score: f64,
+    /// The earliest time at which this master may be tried for a standby session again.
     standby_not_before: Duration,
-    /// Searches for it that have failed since it last answered.
+    /// The number of failed attempts to get a standby session with this master since it last
+    /// answered.
     failed_searches: u32,
-    /// When each was measured, and how long it took.
+    /// The recent round trips to this master, each as the time of measurement and the duration.
     round_trips: VecDeque<(Duration, Duration)>,
 }
 
 impl Master {
-    /// The shortest of the last ones.
+    /// Returns the shortest recent round-trip time, or `None` if there is no measurement.
     fn round_trip(&self) -> Option<Duration> {
         self.round_trips.iter().map(|(_, round_trip)| *round_trip).min()
     }
 }
 
-/// The masters that may be attached to.
+/// The masters and addresses that a minion may dial, with the history needed to choose among them.
 #[derive(Debug, Clone)]
 pub struct Candidates {
     minion: MinionId,
     home: Home,
     marks: BTreeMap<Address, Mark>,
     masters: BTreeMap<MasterId, Master>,
-    /// Before this time, the primary session is not dialled at a doubtful address.
+    /// The earliest time at which an address that is probably unreachable may be dialled for the
+    /// primary session.
     doubtful_not_before: Duration,
     /// The routes as they were last saved.
     saved_routes: Routes,
@@ -125,31 +150,32 @@ pub struct Candidates {
     routes_touched: bool,
 }
 
-/// What to try next.
+/// The next address to dial for the primary session, and the time to dial it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Choice {
-    /// Where.
+    /// The address to dial.
     pub address: Address,
-    /// Not before this time.
+    /// The earliest time to dial.
     pub at: Duration,
 }
 
-/// Where the standby session is to wait.
+/// The master that the minion wants for its second session, and the address to dial for it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StandbyTarget {
-    /// Where.
+    /// The address that most likely leads to the master.
     pub address: Address,
-    /// Which master that is.
+    /// The ID of the wanted master.
     pub master: MasterId,
-    /// Whether it is better than the one that this minion works through.
+    /// Whether this master is better for the minion than its current primary master.
     pub preferred: bool,
-    /// Whether an operator named this master, so that no other will do.
+    /// Whether an operator has named this master, so that no other master is acceptable.
     pub required: bool,
-    /// How many dials of this search have not reached it.
+    /// The number of dials so far that have failed to reach this master.
     pub misses: u32,
 }
 
-/// How a search for one master goes on after another master has answered.
+/// The next step in the search for a particular master, after a different master has answered the
+/// dial.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Search {
     /// Keep the session with the master that answered.
@@ -161,7 +187,8 @@ pub enum Search {
 }
 
 impl Candidates {
-    /// Starts from the configured addresses.
+    /// Creates the candidates of `minion`, which is located at `home`, from its `configured`
+    /// addresses.
     pub fn new(minion: MinionId, home: Home, configured: &[Address]) -> Self {
         let mark = Mark { configured: true, ..Mark::default() };
         Self {
@@ -175,14 +202,18 @@ impl Candidates {
         }
     }
 
-    /// Takes over the master list's masters, of which the active ones are candidates. The
-    /// configured addresses stay: they are what is left when the whole cluster moves.
+    /// Updates the candidates from a new master list. Only active masters are candidates.
+    ///
+    /// The configured addresses are always retained, because they are the only way to find the
+    /// cluster if all masters move.
     pub fn handle_master_list<'a>(&mut self, records: impl Iterator<Item = &'a MasterRecord>) {
         let records: Vec<&MasterRecord> = records.collect();
         let members: BTreeSet<MasterId> = records.iter().map(|record| record.id).collect();
-        for mark in self.marks.values_mut() {
-            mark.route.listed.clear();
-            mark.route.answered.retain(|master| members.contains(master));
+
+        // Rebuild which address is listed for which master, and forget masters that have left.
+        for info in self.marks.values_mut() {
+            info.route.listed.clear();
+            info.route.answered.retain(|master| members.contains(master));
         }
 
         for record in &records {
@@ -194,16 +225,17 @@ impl Candidates {
                 .insert(record.id);
         }
 
-        let mut before = std::mem::take(&mut self.masters);
+        // Rebuild the set of active masters, retaining the history of those already known.
+        let mut previous = std::mem::take(&mut self.masters);
         for record in records.iter().filter(|record| record.state == MasterState::Active) {
             let MasterRecord { id, region, zone, weight, .. } = record;
-            let place =
+            let location =
                 Place { master: *id, region: region.clone(), zone: zone.clone(), weight: *weight };
             let score = self.score(record);
-            let master = match before.remove(id) {
-                Some(known) => Master { place, score, ..known },
+            let master = match previous.remove(id) {
+                Some(known) => Master { place: location, score, ..known },
                 None => Master {
-                    place,
+                    place: location,
                     score,
                     standby_not_before: Duration::ZERO,
                     failed_searches: 0,
@@ -213,40 +245,41 @@ impl Candidates {
             self.masters.insert(*id, master);
         }
 
+        // Drop the addresses that are neither configured nor listed for an active master.
         let masters = &self.masters;
-        self.marks.retain(|_, mark| {
-            mark.configured || mark.route.listed.iter().any(|id| masters.contains_key(id))
+        self.marks.retain(|_, info| {
+            info.configured || info.route.listed.iter().any(|id| masters.contains_key(id))
         });
         self.routes_touched = true;
     }
 
-    /// Computes a master's rendezvous score from its address. Masters that all advertise one load
-    /// balancer differ by name.
+    /// Computes a master's rendezvous hashing score from its address. If several masters advertise
+    /// the same load balancer address, the name is hashed too, so that their scores differ.
     fn score(&self, record: &MasterRecord) -> f64 {
         let address = &record.endpoints.session;
-        let is_shared = self.marks.get(address).is_some_and(|mark| mark.route.listed.len() > 1);
+        let is_shared = self.marks.get(address).is_some_and(|info| info.route.listed.len() > 1);
         let label =
             if is_shared { format!("{address}/{}", record.name) } else { address.to_string() };
         score(self.minion.as_str(), &label, record.weight)
     }
 
-    /// Records that `master` has proved itself at `address`.
+    /// Records that `master` has answered at `address` with a valid certificate.
     pub fn handle_answer(&mut self, address: &Address, master: MasterId) {
-        if let Some(mark) = self.marks.get_mut(address) {
-            mark.standby_failures = 0;
-            self.routes_touched |= mark.route.answered.insert(master);
+        if let Some(info) = self.marks.get_mut(address) {
+            info.standby_failures = 0;
+            self.routes_touched |= info.route.answered.insert(master);
         }
         if let Some(master) = self.masters.get_mut(&master) {
             master.failed_searches = 0;
         }
     }
 
-    /// Takes over the routes that an earlier run saved. Call it after
-    /// [`Candidates::handle_master_list`].
+    /// Restores the record of which masters answered at which address, as an earlier agent process
+    /// saved it. Must be called after [`Candidates::handle_master_list`].
     pub fn restore_routes(&mut self, routes: Routes) {
         for (address, answered) in &routes.answered {
-            if let Some(mark) = self.marks.get_mut(address) {
-                mark.route
+            if let Some(info) = self.marks.get_mut(address) {
+                info.route
                     .answered
                     .extend(answered.iter().filter(|master| self.masters.contains_key(master)));
             }
@@ -254,8 +287,11 @@ impl Candidates {
         self.saved_routes = routes;
     }
 
-    /// Returns the routes if they have to be saved. They are empty, and never saved, while only the
-    /// master list's addresses are used.
+    /// Returns the record of which masters answered at which address, if it has changed and must be
+    /// saved.
+    ///
+    /// The record stays empty, and is never saved, while masters answer only at the addresses in
+    /// the master list.
     pub fn take_changed_routes(&mut self) -> Option<Routes> {
         if self.masters.is_empty() || !std::mem::take(&mut self.routes_touched) {
             return None;
@@ -263,9 +299,9 @@ impl Candidates {
 
         let mut routes = Routes::default();
         if self.working_routes().any(|route| route.listed.is_empty()) {
-            let working = self.marks.iter().filter(|(_, mark)| !mark.route.answered.is_empty());
+            let working = self.marks.iter().filter(|(_, info)| !info.route.answered.is_empty());
             routes.answered = working
-                .map(|(address, mark)| (address.clone(), mark.route.answered.clone()))
+                .map(|(address, info)| (address.clone(), info.route.answered.clone()))
                 .collect();
         }
 
@@ -277,65 +313,79 @@ impl Candidates {
         Some(routes)
     }
 
+    /// Returns the routes of all addresses at which a master has answered.
     fn working_routes(&self) -> impl Iterator<Item = &Route> {
         self.marks.values().map(|mark| &mark.route).filter(|route| !route.answered.is_empty())
     }
 
-    /// Returns whether this minion seems to be outside the masters' network: masters have answered,
-    /// but never at an address of the master list.
+    /// Returns whether this minion seems to be outside the masters' network. That is the case if
+    /// masters have answered, but never at an address from the master list.
     fn is_outside(&self) -> bool {
         self.working_routes().next().is_some()
             && self.working_routes().all(|route| route.listed.is_empty())
     }
 
-    /// Returns whether only the master list names this address, and a dial will probably time out.
-    fn is_doubtful(&self, mark: &Mark) -> bool {
-        !mark.configured && self.is_outside()
+    /// Returns whether dialling this address will probably time out, because it comes only from the
+    /// master list and the minion seems to be outside the masters' network.
+    fn is_doubtful(&self, info: &Mark) -> bool {
+        !info.configured && self.is_outside()
     }
 
-    /// The best one to try, and when.
+    /// Returns the best address to dial for the primary session, and the earliest time to dial it.
+    /// Returns `None` if no address is known.
     pub fn choose(&self, now: Duration) -> Option<Choice> {
+        // A master that has reserved a slot for this minion takes precedence.
         if let Some(choice) = self.expected(now) {
             return Some(choice);
         }
 
-        let shortest = self.shortest();
-        let free_at = |mark: &Mark| {
-            let held_back =
-                if self.is_doubtful(mark) { self.doubtful_not_before } else { Duration::ZERO };
-            mark.not_before.max(held_back).max(now)
+        let shortest_round_trip = self.shortest();
+        let available_at = |info: &Mark| {
+            let doubtful_until =
+                if self.is_doubtful(info) { self.doubtful_not_before } else { Duration::ZERO };
+            info.not_before.max(doubtful_until).max(now)
         };
 
-        let rank = |(address, mark): &(&Address, &Mark)| {
-            let master = mark.route.sole_master().and_then(|master| self.masters.get(&master));
+        // Rank the addresses by these criteria, in order. Lower is better.
+        let rank = |(address, info): &(&Address, &Mark)| {
+            let master = info.route.sole_master().and_then(|master| self.masters.get(&master));
+            let is_unusable = info.useless_until > now && !info.route.is_balancer();
+            // An address without a known master may just be an alias of a listed address.
+            let has_no_known_master = master.is_none();
+            let master_rank = master.map(|master| self.merit(master).rank(shortest_round_trip));
+            let has_never_answered = info.route.answered.is_empty();
+            let tie_breaker = score(self.minion.as_str(), &address.to_string(), 1);
             (
-                free_at(mark),
-                mark.useless_until > now && !mark.route.is_balancer(),
-                mark.failures,
-                self.is_doubtful(mark),
-                // An address that only the configuration knows may be an alias of a listed one.
-                master.is_none(),
-                master.map(|master| self.merit(master).rank(shortest)),
-                mark.route.answered.is_empty(),
-                Reverse(score(self.minion.as_str(), &address.to_string(), 1).to_bits()),
+                available_at(info),
+                is_unusable,
+                info.failures,
+                self.is_doubtful(info),
+                has_no_known_master,
+                master_rank,
+                has_never_answered,
+                Reverse(tie_breaker.to_bits()),
             )
         };
 
-        let (address, mark) = self.marks.iter().min_by_key(rank)?;
-        Some(Choice { address: address.clone(), at: free_at(mark) })
+        let (address, info) = self.marks.iter().min_by_key(rank)?;
+        Some(Choice { address: address.clone(), at: available_at(info) })
     }
 
-    /// The master that expects us soonest, if that is soon.
+    /// Returns the address whose master has reserved the earliest connection slot for this minion,
+    /// if that slot is soon enough to wait for.
     fn expected(&self, now: Duration) -> Option<Choice> {
         let soon = now + SLOT_WORTH_WAITING;
-        let expecting =
-            self.marks.iter().filter(|(_, mark)| mark.ticket.is_some() && mark.not_before <= soon);
-        let (address, mark) = expecting.min_by_key(|(_, mark)| mark.not_before)?;
-        Some(Choice { address: address.clone(), at: mark.not_before.max(now) })
+        let reserved =
+            self.marks.iter().filter(|(_, info)| info.ticket.is_some() && info.not_before <= soon);
+        let (address, info) = reserved.min_by_key(|(_, info)| info.not_before)?;
+        Some(Choice { address: address.clone(), at: info.not_before.max(now) })
     }
 
-    /// The master has a queue, and gave us a slot or asks us to come again. No failure: nothing is
-    /// held against it. Gives when to come.
+    /// Records that the busy master at `address` has told the minion to dial again later, and
+    /// returns the time to do so. This does not count as a failure.
+    ///
+    /// If `slot` has no ticket, the master's queue is full, and jitter from `random` is added to
+    /// the time.
     pub fn handle_slot(
         &mut self,
         address: &Address,
@@ -347,65 +397,80 @@ impl Candidates {
         if slot.ticket.is_none() {
             at += jittered(FULL_SPREAD, random);
         }
-        if let Some(mark) = self.marks.get_mut(address) {
-            (mark.ticket, mark.not_before) = (slot.ticket, at);
+        if let Some(info) = self.marks.get_mut(address) {
+            info.ticket = slot.ticket;
+            info.not_before = at;
         }
         at
     }
 
-    /// What to show the master at `address`. It is good once.
+    /// Takes the ticket for the connection slot that the master at `address` has reserved, if any.
+    /// A ticket can be used only once.
     pub fn take_ticket(&mut self, address: &Address) -> Option<Ticket> {
         self.marks.get_mut(address)?.ticket.take()
     }
 
-    /// Where the standby session of a minion that works through `primary` is to wait: with a better
-    /// master if there is one (unless the minion is to `stay` where it is), else in another failure
-    /// domain. `None` while there is no candidate.
-    pub fn standby(&self, primary: MasterId, stay: bool, now: Duration) -> Option<StandbyTarget> {
-        // A primary master that is no longer listed is leaving: any other master is better.
-        let own = self.masters.get(&primary);
-        let shortest = self.shortest();
-        let order = |master: &Master| {
-            let target = self.target(master.place.master, 0)?;
-            let mark = self.marks.get(&target.address)?;
+    /// Chooses the master for the standby session of a minion whose primary master is `primary`.
+    /// Returns `None` if no other master is available now.
+    ///
+    /// A master that is better than `primary` comes first, unless `is_pinned` says that the minion
+    /// must stay with `primary`. Otherwise, a master in another zone or region is preferred.
+    pub fn standby(
+        &self,
+        primary: MasterId,
+        is_pinned: bool,
+        now: Duration,
+    ) -> Option<StandbyTarget> {
+        // If the primary master is no longer listed, it is leaving, and any other master is better.
+        let current = self.masters.get(&primary);
+        let shortest_round_trip = self.shortest();
 
-            // If the address also leads to other masters, the one that was useless may have been
-            // another.
-            let is_useless =
-                mark.useless_until > now && mark.route.sole_master() == Some(target.master);
-            if is_useless || master.standby_not_before.max(mark.not_before) > now {
+        // Returns a master's sort key (lower is better) and target, or `None` if it is unavailable.
+        let rank_candidate = |master: &Master| {
+            let target = self.target(master.place.master, 0)?;
+            let info = self.marks.get(&target.address)?;
+
+            // If the address also leads to other masters, the unusable one may have been another
+            // master.
+            let is_unusable =
+                info.useless_until > now && info.route.sole_master() == Some(target.master);
+            if is_unusable || master.standby_not_before.max(info.not_before) > now {
                 return None;
             }
 
             let merit = self.merit(master);
-            let preferred = !stay && own.is_none_or(|own| merit.is_better_than(&self.merit(own)));
+            let preferred = !is_pinned
+                && current.is_none_or(|current| merit.is_better_than(&self.merit(current)));
 
-            // One that is better is where this minion goes: how far it is from the present one does
-            // not matter.
-            let distance = own
-                .filter(|_| !preferred)
-                .map_or(Apart::Zones, |own| apart(&own.place, &master.place));
+            // The minion will move to a preferred master, so its separation from the current
+            // master does not matter.
+            let distance = match current {
+                Some(current) if !preferred => apart(&current.place, &master.place),
+                Some(_) | None => Apart::Zones,
+            };
             Some((
-                (!preferred, distance, merit.rank(shortest)),
+                (!preferred, distance, merit.rank(shortest_round_trip)),
                 StandbyTarget { preferred, ..target },
             ))
         };
 
         let others = self.masters.values().filter(|master| master.place.master != primary);
         others
-            .filter_map(order)
+            .filter_map(rank_candidate)
             .min_by(|(one, _), (other, _)| one.cmp(other))
-            .map(|(_, wanted)| wanted)
+            .map(|(_, best)| best)
     }
 
-    /// The best master but `primary`, whatever is held against it: for a minion that has to leave.
+    /// Returns the best master other than `primary`, ignoring any backoff. This is for a minion
+    /// that must leave `primary`.
     pub fn elsewhere(&self, primary: MasterId) -> Option<StandbyTarget> {
         let others = self.masters.values().filter(|master| master.place.master != primary);
         let best = others.min_by_key(|master| self.merit(master).rank(self.shortest()))?;
         Some(StandbyTarget { preferred: true, ..self.target(best.place.master, 0)? })
     }
 
-    /// When a master may be asked for a standby session that may not be now, if there is one.
+    /// Returns the earliest future time at which a master's backoff for standby sessions ends, or
+    /// `None` if no master is in backoff.
     pub fn standby_again(&self, now: Duration) -> Option<Duration> {
         self.masters
             .values()
@@ -414,28 +479,29 @@ impl Candidates {
             .min()
     }
 
-    /// Returns where to dial for `master` and no other, or `None` if it is not an active master.
+    /// Returns a dial target that accepts only `master`, or `None` if it is not an active master.
     pub fn require(&self, master: MasterId) -> Option<StandbyTarget> {
         Some(StandbyTarget { required: true, ..self.target(master, 0)? })
     }
 
-    /// Returns the address that most likely leads to `master`, after `misses` dials have reached
-    /// other masters.
+    /// Returns a dial target with the address that most likely leads to `master`, given that
+    /// `misses` earlier dials have not reached it. Returns `None` if the master is not active or no
+    /// address may lead to it.
     fn target(&self, master: MasterId, misses: u32) -> Option<StandbyTarget> {
         if !self.masters.contains_key(&master) {
             return None;
         }
 
         let mut rated = Vec::new();
-        for (address, mark) in &self.marks {
-            match self.rate(mark, master) {
+        for (address, info) in &self.marks {
+            match self.rate(info, master) {
                 Some((Prospect::PossibleBalancer, _)) if misses >= PROBES_MAX => {}
                 Some(rating) => rated.push((rating, address)),
                 None => {}
             }
         }
 
-        // Equally good addresses take turns.
+        // Rotate through equally good addresses, one for each miss.
         let best = rated.iter().map(|(rating, _)| *rating).min()?;
         let (_, address) =
             rated.iter().filter(|(rating, _)| *rating == best).cycle().nth(misses as usize)?;
@@ -448,18 +514,21 @@ impl Candidates {
         })
     }
 
-    /// Rates an address as a way to `master`: by its prospect, and then by its failures. Lower is
-    /// better.
-    fn rate(&self, mark: &Mark, master: MasterId) -> Option<(Prospect, u32)> {
-        let is_doubtful = self.is_doubtful(mark);
-        let prospect = mark.route.prospect(master, is_doubtful || mark.standby_failures > 0)?;
+    /// Rates an address as a way to reach `master`, first by how likely it leads there and then by
+    /// its number of failures. Lower is better. Returns `None` if the address belongs to another
+    /// master.
+    fn rate(&self, info: &Mark, master: MasterId) -> Option<(Prospect, u32)> {
+        let is_doubtful = self.is_doubtful(info);
+        let prospect = info.route.prospect(master, is_doubtful || info.standby_failures > 0)?;
         let handicap = if is_doubtful { DOUBTFUL_HANDICAP } else { 0 };
-        Some((prospect, mark.standby_failures.saturating_add(handicap)))
+        Some((prospect, info.standby_failures.saturating_add(handicap)))
     }
 
-    /// Decides how the search for `wanted` goes on after the master `answered` has answered
-    /// instead. `is_leaving` says that the minion has to leave `primary`, so that any other master
-    /// is better than a delay.
+    /// Decides how to continue after the minion dialled for `wanted` but the master `answered`
+    /// responded instead.
+    ///
+    /// `is_leaving` means that the minion must leave its `primary` master, so any other master is
+    /// better than a delay.
     pub fn search(
         &self,
         wanted: &StandbyTarget,
@@ -467,34 +536,36 @@ impl Candidates {
         primary: MasterId,
         is_leaving: bool,
     ) -> Search {
-        let will_do =
+        let is_acceptable =
             !wanted.required && answered != primary && self.masters.contains_key(&answered);
-        if will_do && (is_leaving || wanted.misses + 1 >= DIALS_UNTIL_SETTLING) {
+        if is_acceptable && (is_leaving || wanted.misses + 1 >= DIALS_UNTIL_SETTLING) {
             return Search::Settle;
         }
         self.redial(wanted).map_or(Search::GiveUp, Search::Redial)
     }
 
-    /// Returns the next dial of the search for `wanted`, or `None` if the search has had all its
-    /// dials.
+    /// Returns the target for the next attempt to reach the master in `wanted`, or `None` if the
+    /// limit on dials is reached or no address is left.
     fn redial(&self, wanted: &StandbyTarget) -> Option<StandbyTarget> {
         let misses = wanted.misses + 1;
         let next = self.target(wanted.master, misses).filter(|_| misses < DIALS_MAX)?;
         Some(StandbyTarget { address: next.address, misses, ..wanted.clone() })
     }
 
+    /// Returns the properties by which `master` is compared with other masters.
     fn merit(&self, master: &Master) -> Merit {
         let round_trip =
             master.round_trip().filter(|_| master.round_trips.len() >= ROUND_TRIPS_MIN);
         Merit { tier: self.home.tier(&master.place), round_trip, score: master.score }
     }
 
-    /// The shortest round trip to any master that is listed.
+    /// Returns the shortest round-trip time to any active master that has enough measurements.
     fn shortest(&self) -> Option<Duration> {
         self.masters.values().filter_map(|master| self.merit(master).round_trip).min()
     }
 
-    /// A ping to the master came back after so long.
+    /// Records the round-trip time of a ping to `master`, and forgets expired measurements of all
+    /// masters.
     pub fn handle_round_trip(&mut self, master: MasterId, round_trip: Duration, now: Duration) {
         for master in self.masters.values_mut() {
             master.round_trips.retain(|(at, _)| now.saturating_sub(*at) < ROUND_TRIP_MEMORY);
@@ -507,34 +578,40 @@ impl Candidates {
         }
     }
 
-    /// The shortest of the last round trips to `master`, if there was one.
+    /// Returns the shortest recent round-trip time to `master`, or `None` if there is no
+    /// measurement.
     pub fn round_trip(&self, master: MasterId) -> Option<Duration> {
         self.masters.get(&master)?.round_trip()
     }
 
-    /// Records that no master answered the dial for `wanted`. Returns where to go on if a
-    /// configured address is more promising now, because the silent one may belong to another
-    /// master.
+    /// Records that no master answered the dial for `wanted`.
+    ///
+    /// Returns the next target if a configured address now looks more promising, because the silent
+    /// address may belong to a different master. Returns `None` to give up for now.
     pub fn handle_unanswered(&mut self, wanted: &StandbyTarget) -> Option<StandbyTarget> {
         let failed = self.marks.get_mut(&wanted.address)?;
         failed.standby_failures = failed.standby_failures.saturating_add(1);
 
         let next = self.redial(wanted)?;
         let failed_rating = self.rate(self.marks.get(&wanted.address)?, wanted.master)?;
-        let next_mark = self.marks.get(&next.address)?;
-        (next_mark.configured && self.rate(next_mark, wanted.master)? < failed_rating)
+        let next_info = self.marks.get(&next.address)?;
+        (next_info.configured && self.rate(next_info, wanted.master)? < failed_rating)
             .then_some(next)
     }
 
-    /// The master does not hold a standby session now, or was lost with it. `asked` is how long it
-    /// wants to be left alone.
+    /// Records that a standby session with `master` could not be opened or was lost, and starts a
+    /// backoff for that master.
+    ///
+    /// The backoff is at least `retry_after`, the time that the master requested. `random` provides
+    /// the jitter.
     pub fn handle_standby_failure(
         &mut self,
         master: MasterId,
-        asked: Duration,
+        retry_after: Duration,
         now: Duration,
         random: u64,
     ) {
+        // The backoff grows only if the minion may have no route to this master at all.
         let has_answered = self.working_routes().any(|route| route.sole_master() == Some(master));
         let may_lack_route = !has_answered
             && self.working_routes().any(|route| route.listed.is_empty() || route.is_balancer());
@@ -543,94 +620,102 @@ impl Candidates {
         let doublings = if may_lack_route { master.failed_searches } else { 0 };
         let pause =
             STANDBY_AGAIN.saturating_mul(2_u32.saturating_pow(doublings)).min(STANDBY_AGAIN_MAX);
-        let own = pause + jittered(pause / 2, random);
-        master.standby_not_before = now + own.max(asked.min(STAY_AWAY_MAX));
+        let backoff = pause + jittered(pause / 2, random);
+        master.standby_not_before = now + backoff.max(retry_after.min(STAY_AWAY_MAX));
         master.failed_searches = master.failed_searches.saturating_add(1);
     }
 
-    /// The master could not be reached, or was lost after `lived` of a session. `random` is the
-    /// jitter.
+    /// Records that the primary session at `address` could not be opened, or was lost after
+    /// `session_age`.
+    ///
+    /// From the second consecutive failure on, the address gets an exponential backoff. `random`
+    /// provides the jitter.
     pub fn handle_failure(
         &mut self,
         address: &Address,
-        lived: Duration,
+        session_age: Duration,
         now: Duration,
         random: u64,
     ) {
-        let was_doubtful = self.marks.get(address).is_some_and(|mark| self.is_doubtful(mark));
-        let Some(mark) = self.marks.get_mut(address) else { return };
-        if lived >= STABLE {
-            mark.failures = 0;
+        let was_doubtful = self.marks.get(address).is_some_and(|info| self.is_doubtful(info));
+        let Some(info) = self.marks.get_mut(address) else { return };
+        if session_age >= STABLE {
+            info.failures = 0;
         }
 
+        // Postpone the addresses that are probably unreachable.
         if was_doubtful {
-            // Every address that has worked gets its turn before the next doubtful one.
+            // Retry every address that has worked before trying the next doubtful one.
             self.doubtful_not_before = now + BACKOFF_MAX;
-        } else if mark.failures == 0 {
+        } else if info.failures == 0 {
             self.doubtful_not_before = self.doubtful_not_before.max(now + DOUBTFUL_DELAY);
         }
 
-        mark.failures = mark.failures.saturating_add(1);
-        if mark.failures > 1 {
-            let doubled = BACKOFF_FIRST.saturating_mul(1 << (mark.failures - 2).min(16));
-            mark.not_before = now + jittered(doubled.min(BACKOFF_MAX), random);
+        info.failures = info.failures.saturating_add(1);
+        if info.failures > 1 {
+            let doubled = BACKOFF_FIRST.saturating_mul(1 << (info.failures - 2).min(16));
+            info.not_before = now + jittered(doubled.min(BACKOFF_MAX), random);
         }
     }
 
-    /// The master ended the session after `lived` and asked to be left alone for a while. It counts
-    /// as a failure as well, so that a master that ends every session at once is not dialled in a
-    /// tight loop.
+    /// Records that the master at `address` ended the session after `session_age`, and asked the
+    /// minion to stay away for `retry_after`.
+    ///
+    /// This also counts as a failure, so that a master that ends every session immediately is not
+    /// dialled in a tight loop.
     pub fn handle_bye(
         &mut self,
         address: &Address,
         retry_after: Duration,
-        lived: Duration,
+        session_age: Duration,
         now: Duration,
         random: u64,
     ) {
-        self.handle_failure(address, lived, now, random);
-        if let Some(mark) = self.marks.get_mut(address) {
-            mark.not_before = mark.not_before.max(now + retry_after.min(STAY_AWAY_MAX));
+        self.handle_failure(address, session_age, now, random);
+        if let Some(info) = self.marks.get_mut(address) {
+            info.not_before = info.not_before.max(now + retry_after.min(STAY_AWAY_MAX));
         }
     }
 
-    /// The master works: its failures are forgotten.
+    /// Forgets the failures of `address`, because a session there has lasted long enough.
     pub fn handle_stable(&mut self, address: &Address) {
-        if let Some(mark) = self.marks.get_mut(address) {
-            mark.failures = 0;
+        if let Some(info) = self.marks.get_mut(address) {
+            info.failures = 0;
         }
     }
 
-    /// The master lives and has been of no use for too long: no quorum, or every call refused.
-    /// Whether there is another that is not known to be the same; if not, the minion stays where it
-    /// is.
+    /// Records that the master at `address` is alive but has been unusable for too long, because it
+    /// has no quorum or refuses every call.
+    ///
+    /// Returns whether another master may be better. If not, the minion should stay where it is.
     pub fn handle_useless(&mut self, address: &Address, now: Duration) -> bool {
         let mut master = None;
-        if let Some(mark) = self.marks.get_mut(address) {
-            let was_useless = mark.useless_until > now;
-            mark.useless_until = now + USELESS_MEMORY;
-            if mark.route.is_balancer() && !was_useless {
-                // The same address may lead to a better master.
+        if let Some(info) = self.marks.get_mut(address) {
+            let was_unusable = info.useless_until > now;
+            info.useless_until = now + USELESS_MEMORY;
+            if info.route.is_balancer() && !was_unusable {
+                // Dialling a load balancer again may lead to a better master.
                 return true;
             }
-            master = mark.route.sole_master();
+            master = info.route.sole_master();
         }
 
-        let better = |(other, mark): (&Address, &Mark)| {
-            let is_alias = master.is_some() && mark.route.sole_master() == master;
-            let is_unreachable = self.is_doubtful(mark) && mark.standby_failures > 0;
-            let is_free = mark.useless_until <= now && mark.not_before <= now && mark.failures == 0;
-            other != address && is_free && !is_alias && !is_unreachable
+        let may_be_better = |(other, info): (&Address, &Mark)| {
+            let is_alias = master.is_some() && info.route.sole_master() == master;
+            let is_unreachable = self.is_doubtful(info) && info.standby_failures > 0;
+            let is_available =
+                info.useless_until <= now && info.not_before <= now && info.failures == 0;
+            other != address && is_available && !is_alias && !is_unreachable
         };
-        self.marks.iter().any(better)
+        self.marks.iter().any(may_be_better)
     }
 
-    /// How many there are.
+    /// Returns the number of known addresses.
     pub fn len(&self) -> usize {
         self.marks.len()
     }
 
-    /// Whether there is none.
+    /// Returns whether no address is known.
     pub fn is_empty(&self) -> bool {
         self.marks.is_empty()
     }

@@ -1,76 +1,80 @@
-//! What makes one master better than another for this minion. Pure.
+//! Ranks the masters for one minion. This module does no I/O.
 //!
-//! ```text
-//!   same zone  ▶  same region  ▶  elsewhere, the lowest round trip first      and inside of each: weighted rendezvous hashing
-//! ```
+//! A master in the minion's zone comes first, then one in its region, and then any other, with
+//! shorter round-trip times first. Within each of these groups, weighted rendezvous hashing
+//! decides.
 //!
-//! Rendezvous hashing gives each minion an order of masters of its own. All orders together share
-//! minions out by weight, and a master that comes or goes moves only the minions that it takes or
-//! had.
+//! Rendezvous hashing gives each minion its own order of masters. Together, these orders distribute
+//! the minions in proportion to the masters' weights. When a master joins or leaves, only the
+//! minions that it gains or had must move.
 //!
-//! **Invariants.** Of two masters at most one is better than the other, so that no minion is sent
-//! back and forth. A round trip counts only where labels say nothing, and only if it is better by
-//! [`MARGIN`] and by a third: what lies between is noise.
+//! **Invariants.** Of two masters, at most one is better than the other, so no minion moves back
+//! and forth. Round-trip times matter only between masters outside the minion's zone and region. A
+//! round trip must be shorter both by [`ROUND_TRIP_MARGIN`] and by a third, because smaller
+//! differences are noise.
 
 use saltern_wire::MasterId;
 use std::cmp::Reverse;
 use std::time::Duration;
 
-/// A master elsewhere is nearer than another one only if its round trip is shorter by this.
+/// The minimum difference in round-trip time for one master to count as nearer than another.
 const MARGIN: Duration = Duration::from_millis(10);
 
-/// Where this minion is, according to its configuration. An empty label matches nothing.
+/// The location of this minion, from its configuration. An empty label matches nothing.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Home {
-    /// A failure domain of the size of a country.
+    /// The minion's region, a failure domain about the size of a country.
     pub region: String,
-    /// A failure domain of the size of a building.
+    /// The minion's zone, a failure domain about the size of a building.
     pub zone: String,
 }
 
-/// Where a master stands, as the master list says.
+/// The location and weight of a master, from the master list.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Place {
-    /// Which master.
+    /// The ID of the master.
     pub master: MasterId,
-    /// Its region.
+    /// The master's region.
     pub region: String,
-    /// Its zone.
+    /// The master's zone within its region.
     pub zone: String,
-    /// Its share of minions relative to others of its tier; 100 is ordinary.
+    /// The master's share of minions, relative to other equally near masters. The normal value is
+    /// 100.
     pub weight: u32,
 }
 
-/// How near a master is; nearer ones come first.
+/// The nearness of a master to this minion, by their region and zone labels. Nearer tiers sort
+/// first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Tier {
-    /// In this minion's zone.
+    /// The master is in this minion's zone.
     Zone,
-    /// In its region.
+    /// The master is in this minion's region, but not known to be in its zone.
     Region,
-    /// Anywhere else, or without labels.
+    /// The master is anywhere else, or the labels are not set.
     Elsewhere,
 }
 
-/// What two masters do not share; what serves a standby session best comes first.
+/// The failure domain that separates two masters. The variants are ordered from best to worst for
+/// choosing a standby master.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Apart {
-    /// They stand in two zones of one region.
+    /// The masters are in different zones of the same region.
     Zones,
-    /// They stand in two regions.
+    /// The masters are in different regions.
     Regions,
-    /// They are different masters, not known to be in different places.
+    /// The masters are not known to be in different zones or regions.
     Masters,
 }
 
 impl Home {
-    /// How near `place` is.
-    pub fn tier(&self, place: &Place) -> Tier {
-        let is_region = !self.region.is_empty() && self.region == place.region;
-        // Zones are named within their region; where no regions are configured, a zone's name is
-        // enough.
+    /// Returns how near the master at `location` is to this minion.
+    pub fn tier(&self, location: &Place) -> Tier {
+        let is_region = !self.region.is_empty() && self.region == location.region;
+        // Zone names are local to a region. If neither side has a region, the zone name alone
+        // decides.
         let is_zone =
-            !self.zone.is_empty() && self.zone == place.zone && self.region == place.region;
+            !self.zone.is_empty() && self.zone == location.zone && self.region == location.region;
         match (is_zone, is_region) {
             (true, _) => Tier::Zone,
             (false, true) => Tier::Region,
@@ -79,7 +83,7 @@ impl Home {
     }
 }
 
-/// What the failure of one of them need not take from the other.
+/// Returns the largest failure domain that separates two masters.
 pub fn apart(one: &Place, other: &Place) -> Apart {
     if one.region != other.region {
         Apart::Regions
@@ -90,23 +94,24 @@ pub fn apart(one: &Place, other: &Place) -> Apart {
     }
 }
 
-/// What is compared of a master.
+/// The properties by which a minion compares masters.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) struct Merit {
     pub(super) tier: Tier,
-    /// The shortest round trip seen lately, if there were enough to tell.
+    /// The shortest recent round-trip time, or `None` if there are too few measurements.
     pub(super) round_trip: Option<Duration>,
-    /// From [`score`].
+    /// The master's rendezvous hashing score for this minion, from [`score`]. Higher is better.
     pub(super) score: f64,
 }
 
-/// Whether a round trip of `one` is so much shorter than one of `other` that it is worth a move.
+/// Returns whether the round-trip time `one` is so much shorter than `other` that it is worth
+/// moving to another master.
 fn is_nearer(one: Duration, other: Duration) -> bool {
     one + MARGIN <= other && one * 3 < other * 2
 }
 
 impl Merit {
-    /// Whether this one is worth leaving `other` for.
+    /// Returns whether this master is worth leaving the master `other` for.
     pub(super) fn is_better_than(&self, other: &Self) -> bool {
         if self.tier != other.tier {
             return self.tier < other.tier;
@@ -126,32 +131,36 @@ impl Merit {
         self.score > other.score
     }
 
-    /// For sorting many of them, the best first; `shortest` is the shortest round trip among them.
-    /// One that was never measured counts as near: it is tried, and measured.
+    /// Returns a key that sorts masters from best to worst. `shortest` is the shortest round-trip
+    /// time among the masters being sorted.
+    ///
+    /// A master without measurements counts as near, so that it gets tried and measured.
     pub(super) fn rank(&self, shortest: Option<Duration>) -> (Tier, bool, Reverse<u64>) {
         let is_far = match (self.tier, self.round_trip, shortest) {
             (Tier::Elsewhere, Some(own), Some(shortest)) => is_nearer(shortest, own),
             (Tier::Zone | Tier::Region | Tier::Elsewhere, ..) => false,
         };
-        // Positive floating point numbers sort as their bits do.
+        // Positive floating-point numbers sort in the same order as their bits.
         (self.tier, is_far, Reverse(self.score.to_bits()))
     }
 }
 
-/// Weighted rendezvous hashing: the master with the highest score is this minion's own.
-/// `weight / -ln(u)` with `u` drawn evenly from the two names shares minions out in proportion to
-/// the weights (Schindelhauer and Schomaker, SPAA 2005).
+/// Returns the weighted rendezvous hashing score of `master` for `minion`. A minion prefers the
+/// master with the highest score.
+///
+/// The score is `weight / -ln(u)`, where `u` is a hash of the two names, uniform between 0 and 1.
+/// This distributes minions in proportion to the weights (Schindelhauer and Schomaker, SPAA 2005).
 pub(super) fn score(minion: &str, master: &str, weight: u32) -> f64 {
     let mut hasher = blake3::Hasher::new();
     hasher.update(minion.as_bytes());
     hasher.update(b"\0");
     hasher.update(master.as_bytes());
-    let mut drawn = [0; 8];
-    drawn.copy_from_slice(&hasher.finalize().as_bytes()[..8]);
+    let mut hash_prefix = [0; 8];
+    hash_prefix.copy_from_slice(&hasher.finalize().as_bytes()[..8]);
 
-    // 53 bits are what the fraction of a double holds; the half keeps it off 0 and 1.
-    let even = ((u64::from_be_bytes(drawn) >> 11) as f64 + 0.5) / (1_u64 << 53) as f64;
-    f64::from(weight.max(1)) / -even.ln()
+    // Use 53 bits, the precision of an `f64`. Adding a half avoids the values 0 and 1.
+    let uniform = ((u64::from_be_bytes(hash_prefix) >> 11) as f64 + 0.5) / (1_u64 << 53) as f64;
+    f64::from(weight.max(1)) / -uniform.ln()
 }
 
 #[cfg(test)]
@@ -186,7 +195,7 @@ mod tests {
 
     #[test]
     fn minions_are_shared_out_by_weight_and_only_those_of_a_new_master_move() {
-        let own = |minion: usize, masters: &[(&str, u32)]| {
+        let best_master = |minion: usize, masters: &[(&str, u32)]| {
             let score =
                 |(name, weight): &(&str, u32)| score(&format!("web-{minion}"), name, *weight);
             let best = masters.iter().max_by(|one, other| score(one).total_cmp(&score(other)));
@@ -195,23 +204,26 @@ mod tests {
 
         let before = [("a", 100), ("b", 50)];
         let after = [("a", 100), ("b", 50), ("c", 150)];
-        let mut of_a = 0;
+        let mut on_a = 0;
         let mut moved = 0;
         for minion in 0..3000 {
-            let was = own(minion, &before);
-            let is = own(minion, &after);
-            of_a += u32::from(was == "a");
-            moved += u32::from(was != is);
-            assert!(was == is || is == "c", "only the new master takes minions");
+            let old_master = best_master(minion, &before);
+            let new_master = best_master(minion, &after);
+            on_a += u32::from(old_master == "a");
+            moved += u32::from(old_master != new_master);
+            assert!(
+                old_master == new_master || new_master == "c",
+                "only the new master takes minions"
+            );
         }
 
-        assert!((1900..2100).contains(&of_a), "two thirds, not {of_a}");
+        assert!((1900..2100).contains(&on_a), "two thirds, not {on_a}");
         assert!((1400..1600).contains(&moved), "half, not {moved}");
     }
 
     #[test]
     fn the_order_of_a_minion_is_the_same_in_every_version() {
-        // A build that drew another order would move a whole fleet when it is installed.
+        // If a new version computed another order, installing it would move the whole fleet.
         let order = |minion: &str| {
             let mut masters = ["m1:4506", "m2:4506", "m3:4506", "m4:4506"];
             masters.sort_by(|one, other| {
@@ -266,7 +278,8 @@ mod tests {
             score,
         };
 
-        // The one with the shorter round trip has the lower score throughout.
+        // In every case, the faster master has the lower rendezvous score, so it wins only by its
+        // round-trip time.
         for (fast, slow, better) in [
             (1, 10, false),
             (1, 11, true),

@@ -1,4 +1,5 @@
-//! How long a master is waited for while a long message advances on a slow link.
+//! Tests of how long the minion waits for a master while a long message is in transit on a slow
+//! link.
 
 use super::{Patience, Pulse, Vitals};
 use std::time::Duration;
@@ -10,8 +11,8 @@ const PATIENCE: Patience = Patience {
     no_quorum: Duration::from_secs(7),
 };
 
-/// Calls `each_second` with a subscribed session that gets no pong and no keepalive. Returns when
-/// and why it is given up.
+/// Simulates a subscribed session that gets no pong and no keepalive, and calls `each_second` once
+/// per second. Returns the second in which the minion gives up on the master, and the reason.
 fn given_up(each_second: impl Fn(&mut Vitals, Duration)) -> (u64, String) {
     let mut vitals = Vitals::new(PATIENCE, Duration::ZERO);
     vitals.handle_subscribed(Duration::ZERO);
@@ -26,6 +27,7 @@ fn given_up(each_second: impl Fn(&mut Vitals, Duration)) -> (u64, String) {
     panic!("the master was never given up");
 }
 
+/// Simulates the arrival of one chunk of a long message, as the agent's loop handles it.
 fn receive_chunk(vitals: &mut Vitals, now: Duration) {
     if vitals.handle_chunk(now) {
         vitals.handle_congestion(now);

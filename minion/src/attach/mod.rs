@@ -1,17 +1,20 @@
-//! Which master to attach to, and when one counts as gone. Pure: time and random numbers come in.
+//! Decides which master the minion attaches to, and when a master counts as lost. This module does
+//! no I/O, and takes the time and random numbers as arguments.
 //!
-//! ```text
-//!   candidates   configured addresses + active masters of the master list: whom to dial, and where the standby session waits
-//!   route        which masters an address leads to: their own, a forwarded one, or a load balancer's
-//!   choice       what makes one master better than another: how near it is, how fast, and this minion's own order
-//!   vitals       one attached master's signs of life: pongs on the session, keepalives on the fan-out, quorum
-//! ```
+//! - `candidates` tracks the configured addresses and the active masters in the master list. It
+//!   chooses the masters for the primary and standby sessions.
+//! - `route` learns which masters an address leads to. The address may be a master's own, a
+//!   forwarded one, or a load balancer's.
+//! - `choice` ranks masters by location, by round-trip time, and by an order specific to this
+//!   minion.
+//! - `vitals` tracks the signs of life of an attached master: pongs on the session, keepalives on
+//!   the fan-out, and its quorum.
 //!
-//! **Invariants.** The first failure of a master costs no waiting: the next one is tried at once.
-//! Only a master that fails repeatedly is left alone for a while, at most [`BACKOFF_MAX`], with
-//! full jitter. A master that said how long to stay away is obeyed. One that lives and is of no use
-//! (no quorum, no word about our key, no fan-out, every call refused) is left for one that may be
-//! better, and kept if there is none.
+//! **Invariants.** A master's first failure causes no delay, because the next master is tried
+//! immediately. Only a master that fails repeatedly is avoided, for at most [`BACKOFF_MAX`] and
+//! with full jitter. If a master tells the minion how long to stay away, the minion obeys. A master
+//! may be alive but unusable: it has no quorum, reports no key status, has no fan-out, or refuses
+//! every call. The minion leaves such a master only if another one may be better.
 
 mod candidates;
 mod choice;
@@ -26,14 +29,15 @@ pub use vitals::{NO_QUORUM_PATIENCE, NO_QUORUM_SPREAD, Patience, Pulse, Vitals};
 use saltern_wire::cast;
 use std::time::Duration;
 
-/// A session has to live this long before the failures before it are forgotten.
+/// The time that a session must last before its master's earlier failures are forgotten.
 const STABLE: Duration = Duration::from_secs(10);
 
-/// Somewhere between nothing and `most`.
-pub fn jittered(most: Duration, random: u64) -> Duration {
-    // The top 32 bits as a fraction: exact enough for a wait, and free of floating point.
+/// Maps `random` to a duration that is uniformly distributed between zero and `max`.
+pub fn jittered(max: Duration, random: u64) -> Duration {
+    // Use the top 32 bits as a fraction. That is precise enough for a delay, and avoids floating
+    // point.
     let fraction = random >> 32;
-    let nanos = (u128::from(fraction) * most.as_nanos()) >> 32;
+    let nanos = (u128::from(fraction) * max.as_nanos()) >> 32;
     Duration::from_nanos(cast::saturating::<u64>(nanos))
 }
 

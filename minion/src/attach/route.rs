@@ -1,7 +1,7 @@
-//! Which masters an address leads to.
+//! Tracks which masters an address leads to.
 //!
 //! The master list names each master's own address, which a minion behind NAT or a proxy cannot
-//! reach. So the minion also remembers which master proved itself at each address that it dialled.
+//! reach. So the minion also remembers which master has answered at each address that it dialled.
 //! An address at which several masters have answered is a load balancer.
 
 use saltern_wire::MasterId;
@@ -10,8 +10,8 @@ use saltern_wire::io::Address;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The masters that have answered at each address, as the data directory keeps them across
-/// restarts.
+/// The masters that have answered at each address. This record is stored in the minion's data
+/// directory, so that it survives restarts.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Routes {
     pub(super) answered: BTreeMap<Address, BTreeSet<MasterId>>,
@@ -21,31 +21,32 @@ impl Encoded for Routes {
     const KIND: u8 = 211;
 }
 
-/// What is known about where one address leads.
+/// The masters that one address is known to lead to.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Route {
     /// The masters for which the master list names this address.
     pub(super) listed: BTreeSet<MasterId>,
-    /// The masters that have proved themselves at this address.
+    /// The masters that have answered at this address with a valid certificate.
     pub(super) answered: BTreeSet<MasterId>,
 }
 
-/// How likely an address is to lead to a certain master. The most likely comes first.
+/// The likelihood that an address leads to a particular master. More likely variants sort first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Prospect {
-    /// That master has answered there, and no other.
+    /// The wanted master has answered at this address, and no other master has.
     Proven,
-    /// The master list names it, and nothing suggests that the master list's addresses are
-    /// unreachable.
+    /// The master list names this address for the master, and nothing suggests that such addresses
+    /// are unreachable.
     Listed,
-    /// It is configured and has not been tried.
+    /// The address is configured and has not been tried yet.
     Untried,
-    /// It is a load balancer, which leads to that master sooner or later.
+    /// The address is a load balancer, which leads to the wanted master sooner or later.
     Balancer,
-    /// It is configured, and only one other master has answered there so far. It may still be a
-    /// load balancer.
+    /// The address is configured, and only one master, not the wanted one, has answered there so
+    /// far. It may still be a load balancer.
     PossibleBalancer,
-    /// No master has ever answered there, and a dial has failed or will probably time out.
+    /// No master has ever answered at this address, and a dial has failed or will probably time
+    /// out.
     Doubtful,
 }
 
@@ -64,10 +65,10 @@ impl Route {
         self.masters().count() > 1
     }
 
-    /// Rates this address as a way to `master`, or returns `None` if it is another master's own
-    /// address.
+    /// Returns how likely this address is to lead to `master`, or `None` if it is another master's
+    /// own address.
     ///
-    /// `is_doubtful` says that a dial has failed or will probably time out.
+    /// `is_doubtful` means that a dial to this address has failed or will probably time out.
     pub(super) fn prospect(&self, master: MasterId, is_doubtful: bool) -> Option<Prospect> {
         let leads_elsewhere = self.sole_master().is_some_and(|sole| sole != master);
         if leads_elsewhere {

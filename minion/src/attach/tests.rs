@@ -1,4 +1,4 @@
-//! Tests about choosing a master and noticing that it is gone.
+//! Tests of how a minion chooses a master and detects that a master is lost.
 
 use super::vitals::{KEY_STATUS_WITHIN, SUBSCRIBE_WITHIN, WINDOW_MAX};
 use super::*;
@@ -29,6 +29,8 @@ fn candidates(minion: &str) -> Candidates {
     Candidates::new(MinionId::new(minion).expect("an id"), Home::default(), &addresses())
 }
 
+/// Returns a keepalive that announces the next one in `next_ms` milliseconds, and reports whether
+/// the master has a `quorum`.
 fn keepalive(next_ms: u64, quorum: bool) -> Keepalive {
     Keepalive {
         cluster: ClusterId::from_bytes([7; 16]),
@@ -43,6 +45,7 @@ fn keepalive(next_ms: u64, quorum: bool) -> Keepalive {
     }
 }
 
+/// Returns the master list record of an active master.
 fn record(id: u64, host: &str, region: &str, zone: &str) -> MasterRecord {
     let identity = Identity::from_seed([u8::try_from(id).expect("small"); 32]);
     let master = MasterId(id);
@@ -67,8 +70,8 @@ fn record(id: u64, host: &str, region: &str, zone: &str) -> MasterRecord {
     }
 }
 
-/// A minion in zone `eu/a` of a cluster with masters 1 and 2 there, 3 in the next zone, and 4 and 5
-/// overseas.
+/// Returns the candidates of a minion in zone `eu/a`. Masters 1 and 2 are in the same zone, master
+/// 3 is in `eu/b`, and masters 4 and 5 are in the region `us`.
 fn at_home(minion: &str) -> Candidates {
     let home = Home { region: "eu".into(), zone: "a".into() };
     let mut candidates = Candidates::new(MinionId::new(minion).expect("an id"), home, &[]);
@@ -81,6 +84,8 @@ fn at_home(minion: &str) -> Candidates {
     candidates
 }
 
+/// Returns the master chosen for the standby session at second `at`, and whether the minion prefers
+/// it to master `primary`.
 fn standby(candidates: &Candidates, primary: u64, at: u64) -> Option<(u64, bool)> {
     candidates
         .standby(MasterId(primary), false, seconds(at))
@@ -106,20 +111,31 @@ fn the_nearest_master_comes_first_and_failures_lead_further_away() {
 #[test]
 fn a_standby_session_waits_in_another_failure_domain() {
     let candidates = at_home("web-1");
-    let own =
+    let best_master =
         if candidates.choose(seconds(1)).expect("five").address.host() == "m1" { 1 } else { 2 };
-    assert_eq!(standby(&candidates, own, 1), Some((3, false)), "the other zone of the region");
+
+    // Each result is the standby master, and whether the minion prefers it to its primary one.
     assert_eq!(
-        standby(&candidates, 3 - own, 1),
-        Some((own, true)),
+        standby(&candidates, best_master, 1),
+        Some((3, false)),
+        "the other zone of the region"
+    );
+    assert_eq!(
+        standby(&candidates, 3 - best_master, 1),
+        Some((best_master, true)),
         "its own master in its zone is better"
     );
-    assert_eq!(standby(&candidates, 3, 1), Some((own, true)), "from the other zone back home");
-    assert_eq!(standby(&candidates, 4, 1), Some((own, true)));
-
-    let stays = candidates.standby(MasterId(4), true, seconds(1)).expect("another").master;
     assert_eq!(
-        stays,
+        standby(&candidates, 3, 1),
+        Some((best_master, true)),
+        "from the other zone back home"
+    );
+    assert_eq!(standby(&candidates, 4, 1), Some((best_master, true)));
+
+    // A minion that is pinned to its primary master only looks for another failure domain.
+    let pinned_standby = candidates.standby(MasterId(4), true, seconds(1)).expect("another").master;
+    assert_eq!(
+        pinned_standby,
         MasterId(5),
         "sent there by an operator, it looks for no better one: another zone over there"
     );
@@ -133,20 +149,21 @@ fn a_standby_session_waits_in_another_failure_domain() {
 #[test]
 fn a_master_that_fails_as_standby_is_passed_over_for_a_while() {
     let mut candidates = at_home("web-1");
-    let own =
+    let best_master =
         if candidates.choose(seconds(1)).expect("five").address.host() == "m1" { 1 } else { 2 };
     let third = MasterId(3);
     candidates.handle_standby_failure(third, Duration::ZERO, seconds(1), 0);
-    let (next, _) = standby(&candidates, own, 1).expect("another");
+    let (next, _) = standby(&candidates, best_master, 1).expect("another");
     assert!(next == 4 || next == 5, "no other zone here: another region, not {next}");
 
-    let again = candidates.standby_again(seconds(1)).expect("a time");
-    assert!(again >= seconds(16) && again <= seconds(24), "{again:?}");
-    assert_eq!(standby(&candidates, own, 30), Some((3, false)));
+    let retry_at = candidates.standby_again(seconds(1)).expect("a time");
+    assert!(retry_at >= seconds(16) && retry_at <= seconds(24), "{retry_at:?}");
+    assert_eq!(standby(&candidates, best_master, 30), Some((3, false)));
 
+    // A longer `retry_after` from the master is obeyed.
     candidates.handle_standby_failure(third, seconds(100), seconds(30), 0);
-    assert_ne!(standby(&candidates, own, 100), Some((3, false)), "it asked for it");
-    assert_eq!(standby(&candidates, own, 130), Some((3, false)));
+    assert_ne!(standby(&candidates, best_master, 100), Some((3, false)), "it asked for it");
+    assert_eq!(standby(&candidates, best_master, 130), Some((3, false)));
 }
 
 #[test]
@@ -161,6 +178,8 @@ fn where_labels_say_nothing_the_shortest_round_trip_does() {
             candidates.handle_round_trip(MasterId(master), Duration::from_millis(ms), seconds(0))
         });
     };
+
+    // Master 2 is clearly the nearest.
     measure(&mut candidates, 1, 80);
     measure(&mut candidates, 2, 30);
     measure(&mut candidates, 3, 45);
@@ -174,22 +193,23 @@ fn where_labels_say_nothing_the_shortest_round_trip_does() {
         "no master is better than the nearest"
     );
 
-    // What is 5 ms better is noise: this minion's own order decides, and the better one stays the
-    // better one.
+    // A difference of 5 ms is noise. The minion's rendezvous order decides between masters 2 and 3,
+    // so exactly one of them is preferred to the other.
     measure(&mut candidates, 3, 25);
     let one = standby(&candidates, 2, 1);
     let other = standby(&candidates, 3, 1);
     assert!(one.expect("another").1 != other.expect("another").1, "{one:?} {other:?}");
 
-    // One slow answer is no distance.
+    // One slow response does not make a master count as far away.
     candidates.handle_round_trip(MasterId(2), Duration::from_millis(900), seconds(1));
     assert_eq!(standby(&candidates, 1, 1).map(|(_, preferred)| preferred), Some(true));
 }
 
-/// Most minions that a new master called home left it again, for good: it was busy with all of them
-/// when they measured it.
+/// A regression test. Most minions that moved to a new master used to leave it again permanently,
+/// because they measured its round-trip time while it was busy accepting all of them.
 #[test]
 fn a_master_that_was_busy_once_is_not_far_away_for_ever() {
+    // Find a minion whose rendezvous order prefers master 2 to master 1.
     let masters = [record(1, "m1", "", ""), record(2, "m2", "", "")];
     let fleet = (0..).map(|number| {
         let mut candidates = candidates(&format!("web-{number}"));
@@ -198,8 +218,10 @@ fn a_master_that_was_busy_once_is_not_far_away_for_ever() {
     });
     let mut candidates = fleet
         .into_iter()
-        .find(|own| standby(own, 1, 0) == Some((2, true)))
+        .find(|minion_candidates| standby(minion_candidates, 1, 0) == Some((2, true)))
         .expect("every second one");
+
+    // Two slow responses from master 2 do not count against it, but a third does.
     let near = Duration::from_millis(1);
     let busy = Duration::from_millis(90);
     (0..8).for_each(|at| candidates.handle_round_trip(MasterId(1), near, seconds(at)));
@@ -213,6 +235,7 @@ fn a_master_that_was_busy_once_is_not_far_away_for_ever() {
         "it is far away, or busy all the time"
     );
 
+    // After ten minutes, the slow measurements have expired.
     candidates.handle_round_trip(MasterId(1), near, seconds(700));
     assert_eq!(standby(&candidates, 1, 700), Some((2, true)), "worth another look");
 }
@@ -228,25 +251,33 @@ fn no_minion_is_sent_back_and_forth() {
             assert!(moves <= 5, "web-{number} goes in circles");
         }
 
-        let own = candidates.choose(seconds(1)).expect("five").address;
-        assert_eq!(own.host(), format!("m{primary}"), "it ends with the one that it would choose");
+        let best_address = candidates.choose(seconds(1)).expect("five").address;
+        assert_eq!(
+            best_address.host(),
+            format!("m{primary}"),
+            "it ends with the one that it would choose"
+        );
     }
 }
 
 #[test]
 fn a_master_that_others_call_dead_has_one_more_chance() {
-    for (answers, slot, gone_by) in
+    // Each case: whether the master answers pings, the minion's slot for switching in
+    // milliseconds, and how long after the report the master counts as gone.
+    for (answers, slot, gone_after_ms) in
         [(true, 0, None), (false, 0, Some(1_000)), (false, 3_000, Some(3_000))]
     {
         let mut vitals = vitals();
         vitals.handle_doubt(Duration::from_millis(slot), seconds(1));
 
-        let Pulse::Ping(asked) = vitals.poll(seconds(1)) else { panic!("it is asked at once") };
+        let Pulse::Ping(sequence_sent) = vitals.poll(seconds(1)) else {
+            panic!("it is asked at once")
+        };
         let gone =
             (0..80).map(|tenths| seconds(1) + Duration::from_millis(tenths * 100)).find(|now| {
                 let pulse = vitals.poll(*now);
                 if answers {
-                    vitals.handle_pong(asked, true, *now);
+                    vitals.handle_pong(sequence_sent, true, *now);
                     if let Pulse::Ping(sequence) = pulse {
                         vitals.handle_pong(sequence, true, *now);
                     }
@@ -256,7 +287,7 @@ fn a_master_that_others_call_dead_has_one_more_chance() {
 
         assert_eq!(
             gone,
-            gone_by.map(|ms| seconds(1) + Duration::from_millis(ms)),
+            gone_after_ms.map(|ms| seconds(1) + Duration::from_millis(ms)),
             "answers: {answers}, slot {slot}"
         );
     }
@@ -268,19 +299,19 @@ fn an_answer_to_an_older_ping_does_not_clear_a_doubt() {
     assert_eq!(vitals.poll(seconds(2)), Pulse::Ping(1));
     vitals.handle_doubt(Duration::ZERO, seconds(2));
     assert_eq!(vitals.poll(seconds(2)), Pulse::Ping(2));
-    // On its way when the master froze.
+    // This pong was already in transit when the master froze.
     vitals.handle_pong(1, true, seconds(2));
     assert!(matches!(vitals.poll(seconds(3)), Pulse::Gone(_)));
 }
 
 #[test]
 fn with_a_second_session_at_hand_silence_counts_sooner() {
-    for (hasty, gone_after) in [(false, 8_000), (true, 6_000)] {
+    for (has_standby, gone_after) in [(false, 8_000), (true, 6_000)] {
         let mut vitals = vitals();
-        vitals.set_hasty(hasty);
+        vitals.set_hasty(has_standby);
         let tenths = (0..200).map(|tenths| Duration::from_millis(tenths * 100));
         let gone = tenths.into_iter().find(|now| matches!(vitals.poll(*now), Pulse::Gone(_)));
-        assert_eq!(gone, Some(Duration::from_millis(gone_after)), "{hasty}");
+        assert_eq!(gone, Some(Duration::from_millis(gone_after)), "{has_standby}");
     }
 }
 
@@ -348,14 +379,16 @@ fn the_master_list_adds_and_removes_but_the_configured_stay() {
     assert_eq!(candidates.len(), 3);
 }
 
-/// An attached master that owes nothing any more.
+/// Returns the vitals of a new session in which the master has reported the key as not accepted, so
+/// that only pongs are expected from it.
 fn vitals() -> Vitals {
     let mut vitals = Vitals::new(PATIENCE, seconds(0));
     vitals.handle_key_status(false, seconds(0));
     vitals
 }
 
-/// When the master counts as gone, if it answers every ping and says nothing else.
+/// Returns the time at which a master that answers every ping but sends nothing else counts as
+/// gone, or `None` if that does not happen within 30 seconds.
 fn gone_at(mut vitals: Vitals) -> Option<Duration> {
     (0..300).map(|tenths| Duration::from_millis(tenths * 100)).find(|now| {
         let pulse = vitals.poll(*now);
@@ -424,7 +457,7 @@ fn a_slow_link_is_not_a_dead_one() {
         match vitals.poll(seconds(at)) {
             Pulse::Gone(reason) => panic!("{reason} at {at}"),
             Pulse::Ping(sequence) if sequence > 2 => {
-                drop(vitals.handle_pong(sequence - 2, true, seconds(at)))
+                vitals.handle_pong(sequence - 2, true, seconds(at));
             }
             Pulse::Ping(_) | Pulse::Fine | Pulse::NoQuorum(_) => {}
         }
@@ -437,12 +470,12 @@ fn a_minion_that_slept_does_not_blame_its_master() {
     vitals.handle_subscribed(seconds(0));
     assert_eq!(vitals.poll(seconds(2)), Pulse::Ping(1));
 
-    // Frozen for a minute; pong and keepalives wait in its queues.
+    // The minion was frozen for a minute, while the pong and keepalives waited in its queues.
     assert!(!matches!(vitals.poll(seconds(62)), Pulse::Gone(_)));
     vitals.handle_pong(1, true, seconds(62));
     assert!(!matches!(vitals.poll(seconds(63)), Pulse::Gone(_)));
 
-    // A master that is gone as well is noticed soon after.
+    // If the master really is gone too, the minion detects that soon afterwards.
     let gone = (630..900)
         .map(|tenths| Duration::from_millis(tenths * 100))
         .find(|now| matches!(vitals.poll(*now), Pulse::Gone(_)));
@@ -491,14 +524,16 @@ fn a_busy_minion_pings_now_and_then() {
 
 #[test]
 fn pings_wait_for_keepalives_but_not_for_ever() {
-    let pings = |keepalive_every: u64, ping_interval: Duration| {
+    // Simulates 30 s of a session with a keepalive every `keepalive_seconds`, and returns the
+    // seconds in which the minion sends a ping.
+    let pings = |keepalive_seconds: u64, ping_interval: Duration| {
         let mut vitals = Vitals::new(Patience { ping_interval, ..PATIENCE }, seconds(0));
         vitals.handle_subscribed(seconds(0));
 
         let mut pings = Vec::new();
         for tenths in 0..=300 {
             let now = Duration::from_millis(tenths * 100);
-            if tenths % (keepalive_every * 10) == 0 {
+            if tenths % (keepalive_seconds * 10) == 0 {
                 vitals.handle_keepalive(&keepalive(5_000, true), now);
             }
             if let Pulse::Ping(sequence) = vitals.poll(now) {
@@ -532,18 +567,21 @@ fn a_master_without_quorum_is_left_for_one_that_may_have_it() {
     let mut vitals = vitals();
     vitals.handle_subscribed(seconds(0));
 
-    let mut asked = None;
+    // The master stays alive but keeps reporting that it has no quorum.
+    let mut first_reported_at = None;
     for at in 0..30 {
         vitals.handle_keepalive(&keepalive(5_000, false), seconds(at));
         match vitals.poll(seconds(at)) {
             Pulse::Ping(sequence) => drop(vitals.handle_pong(sequence, false, seconds(at))),
-            Pulse::NoQuorum(_) => asked = asked.or(Some(at)),
+            Pulse::NoQuorum(_) => first_reported_at = first_reported_at.or(Some(at)),
             Pulse::Fine => {}
             Pulse::Gone(reason) => panic!("{reason}"),
         }
     }
 
-    assert!(asked.is_some_and(|at| (7..10).contains(&at)), "{asked:?}");
+    assert!(first_reported_at.is_some_and(|at| (7..10).contains(&at)), "{first_reported_at:?}");
+
+    // The minion leaves an unusable master only while another one is not known to be unusable.
     let mut candidates = candidates("web-1");
     let all = addresses();
     assert!(candidates.handle_useless(&all[0], seconds(1)));
@@ -555,41 +593,50 @@ fn a_master_without_quorum_is_left_for_one_that_may_have_it() {
 #[test]
 fn a_slot_is_waited_for_and_is_no_failure_of_the_master() {
     let mut candidates = candidates("web-1");
-    let at = Duration::from_millis;
-    let first = candidates.choose(at(0)).expect("one").address;
+    let millis = Duration::from_millis;
+    let first = candidates.choose(millis(0)).expect("one").address;
     let ticket = Ticket { number: 7, secret: [1; 16] };
-    candidates.handle_slot(&first, Slot { wait_ms: 1_500, ticket: Some(ticket) }, at(0), 0);
+
+    // The minion waits for a slot that is 1.5 s away.
+    candidates.handle_slot(&first, Slot { wait_ms: 1_500, ticket: Some(ticket) }, millis(0), 0);
     assert_eq!(
-        candidates.choose(at(10)),
-        Some(Choice { address: first.clone(), at: at(1_500) }),
+        candidates.choose(millis(10)),
+        Some(Choice { address: first.clone(), at: millis(1_500) }),
         "no other master is asked"
     );
     assert_eq!(candidates.take_ticket(&first), Some(ticket));
     assert_eq!(candidates.take_ticket(&first), None, "it is good once");
 
-    candidates.handle_slot(&first, Slot { wait_ms: 20_000, ticket: Some(ticket) }, at(1_600), 0);
-    let other = candidates.choose(at(1_600)).expect("another");
-    assert!(other.address != first && other.at == at(1_600), "that is too long: {other:?}");
+    // For a slot that is 20 s away, it tries another master instead.
+    candidates.handle_slot(
+        &first,
+        Slot { wait_ms: 20_000, ticket: Some(ticket) },
+        millis(1_600),
+        0,
+    );
+    let other = candidates.choose(millis(1_600)).expect("another");
+    assert!(other.address != first && other.at == millis(1_600), "that is too long: {other:?}");
 
+    // If the other masters' queues are full, it returns to the reserved slot.
     for address in addresses().iter().filter(|address| **address != first) {
         candidates.handle_slot(
             address,
             Slot { wait_ms: 20_000, ticket: None },
-            at(1_700),
+            millis(1_700),
             u64::MAX,
         );
     }
 
     assert_eq!(
-        candidates.choose(at(1_700)),
-        Some(Choice { address: first.clone(), at: at(21_600) }),
+        candidates.choose(millis(1_700)),
+        Some(Choice { address: first.clone(), at: millis(21_600) }),
         "it expects us"
     );
 
-    // A slot is no failure: the first one after it costs no waiting.
+    // The slots did not count as failures, so the first real failure causes no backoff.
     candidates.take_ticket(&first);
-    candidates.handle_failure(&first, Duration::ZERO, at(21_700), u64::MAX);
-    assert!(candidates.choose(at(30_000)).is_some_and(|choice| choice.at == at(30_000)));
+    candidates.handle_failure(&first, Duration::ZERO, millis(21_700), u64::MAX);
+    assert!(candidates.choose(millis(30_000)).is_some_and(|choice| choice.at == millis(30_000)));
 }
 
 #[test]

@@ -1,134 +1,152 @@
-//! The signs of life of one attached master, and when their absence means that it is gone. Pure.
+//! Tracks the signs of life of one attached master, and decides when the master counts as gone.
+//! This module does no I/O.
 //!
-//! A long message on a slow link delays pongs and keepalives: on its own connection, and on every
-//! other one that shares the link. While such a message advances, the link counts as *congested*,
-//! and a late sign of life is waited for a little longer.
+//! A long message on a slow link delays pongs and keepalives, both on its own connection and on
+//! every other connection that shares the link. While such a message is making progress, the link
+//! counts as *congested*, and the minion waits a little longer for signs of life.
 
 use super::STABLE;
 use saltern_wire::fanout::Keepalive;
 use std::time::Duration;
 
-/// How long a master without quorum is kept at least: an election is over long before.
+/// The minimum time for which a minion stays with a master that has no quorum. A Raft election
+/// takes much less.
 pub const NO_QUORUM_PATIENCE: Duration = Duration::from_secs(5);
 
-/// The minions of one master spread over so long when it has no quorum.
+/// The period over which minions spread their departures from a master that has no quorum.
 pub const NO_QUORUM_SPREAD: Duration = Duration::from_secs(5);
 
-/// How long a master may take to say what it thinks of our key. It answers from memory, or proposes
-/// a new key first.
+/// The time within which a master must report the status of the minion's key. The master either
+/// responds from memory, or first proposes the new key to the Raft log.
 pub(super) const KEY_STATUS_WITHIN: Duration = Duration::from_secs(15);
 
-/// How long it may take from there until the fan-out stands: a grant and a connection, in the
-/// middle of a herd.
+/// The time within which an accepted minion must be subscribed to its master's fan-out. It allows
+/// for a grant and a new connection while many other minions are connecting too.
 pub(super) const SUBSCRIBE_WITHIN: Duration = Duration::from_secs(12);
 
-/// Longest obeyed reconnect window.
+/// The longest reconnect window that the minion obeys. A master announces this window so that its
+/// minions do not all reconnect at once when it fails.
 pub(super) const WINDOW_MAX: Duration = Duration::from_secs(30);
 
-/// A poll that is later than this was late by the minion's own fault.
+/// The delay of a poll from which the minion assumes that its own process was stalled, and does not
+/// count the delay against the master.
 const OWN_LATENESS_MAX: Duration = Duration::from_millis(1_500);
 
-/// How long a master that is reported dead has to answer a ping: several of the longest round trips
-/// between regions, plus slack for a busy machine. If this is too short, its minions only switch
-/// masters and lose nothing.
+/// The time that a master has to answer a ping after other masters have reported it as down.
+///
+/// It covers several of the longest round trips between regions, plus slack for a busy machine. If
+/// it is too short, minions merely switch masters and lose nothing.
 const DENY_WITHIN: Duration = Duration::from_millis(1_000);
 
-/// How much sooner an unanswered ping counts with a second session at hand: by a third. A wrong
-/// guess costs nothing then.
+/// The fraction (numerator, denominator) to which the ping timeout is reduced while a standby
+/// session is ready. Wrongly giving up on the master costs nothing then.
 const HASTE: (u32, u32) = (2, 3);
 
-/// A session that waits is pinged so much less often: what it is worth is looked at when it is
-/// needed.
+/// The factor by which the ping interval of a standby session is longer than normal. The session is
+/// checked again when it is needed.
 const STANDBY_PING_FACTOR: u32 = 5;
 
-/// And so much less often one on which the master says other things.
+/// The factor by which the ping interval may grow while other messages from the master show that it
+/// is alive.
 const WORKING_PING_FACTOR: u32 = 4;
 
-/// But every session at least so often: a master drops one that says nothing for 20 s.
+/// The longest time to which the interval between pings is stretched. A master drops a session that
+/// is silent for 20 s.
 const PING_WITHIN: Duration = Duration::from_secs(15);
 
-/// A keepalive proves life as a pong does, at no extra cost, so it postpones the next ping. By this
-/// many intervals at most, because the session and the fan-out are separate connections.
+/// The maximum number of ping intervals between two pings while keepalives arrive.
+///
+/// A keepalive shows that the master is alive, so it postpones the next ping. Pings are still
+/// needed, because the session and the fan-out are separate connections.
 const PING_PUT_OFF_MAX: u32 = 2;
 
-/// A message that takes this long to arrive shows that the link is congested.
+/// The time that a message must take to arrive for the link to count as congested.
 const SLOW_MESSAGE: Duration = Duration::from_millis(100);
 
-/// The most that congestion adds to the wait for a sign of life. A download from one master must
-/// not hide for ever that another master, or the fan-out, has failed.
+/// The maximum time that congestion adds to the wait for a sign of life. Without a limit, a
+/// download from one master could hide the failure of another master or of the fan-out forever.
 const CONGESTION_GRACE_MAX: Duration = Duration::from_secs(20);
 
-/// How patient to be with an attached master.
+/// The intervals and timeouts by which a minion judges whether its master is alive.
 #[derive(Debug, Clone, Copy)]
 pub struct Patience {
-    /// Between two pings.
+    /// The normal time between two pings.
     pub ping_interval: Duration,
-    /// A ping unanswered for this long, and nothing else heard on the session, means that the
-    /// master is gone.
+    /// The time after which the master counts as gone if a ping is unanswered and nothing else has
+    /// arrived on the session.
     pub ping_timeout: Duration,
-    /// The fan-out silent for this long, or for three of its own intervals, means that the master
-    /// is gone.
+    /// The longest silence on the fan-out before the master counts as gone. The limit is lower if
+    /// three of the master's announced keepalive intervals are shorter.
     pub keepalive_silence_max: Duration,
-    /// A master without quorum is kept for this long: [`NO_QUORUM_PATIENCE`], and this minion's
-    /// part of the spread.
+    /// The time for which the minion stays with a master that has no quorum: [`NO_QUORUM_TIMEOUT`]
+    /// plus this minion's random jitter.
     pub no_quorum: Duration,
 }
 
-/// What the signs of life say.
+/// The action that a master's signs of life call for.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Pulse {
-    /// All is well.
+    /// Nothing needs to be done.
     Fine,
-    /// Send a ping with this number.
+    /// Send a ping with this sequence number.
     Ping(u64),
-    /// Leave: the reason.
+    /// Leave the master, for the given reason.
     Gone(String),
-    /// Leave if there is a better one: no quorum for this long.
+    /// Leave the master if there is a better one, because it has had no quorum for this long.
     NoQuorum(Duration),
 }
 
 impl Patience {
-    /// With a session that waits, which is pinged less often.
+    /// Returns the timeouts for a standby session, which is pinged less often.
     pub fn of_standby(self) -> Self {
-        let seldom = (self.ping_interval * STANDBY_PING_FACTOR).min(PING_WITHIN);
-        Self { ping_interval: seldom.max(self.ping_interval), ..self }
+        let stretched = (self.ping_interval * STANDBY_PING_FACTOR).min(PING_WITHIN);
+        Self { ping_interval: stretched.max(self.ping_interval), ..self }
     }
 }
 
-/// The signs of life of one attached master.
+/// The tracker of one attached master's signs of life: pongs, keepalives and its quorum. It decides
+/// when to ping the master and when to give up on it.
 #[derive(Debug, Clone)]
 pub struct Vitals {
     patience: Patience,
+    /// The time at which the session was opened.
     attached: Duration,
+    /// The sequence number of the latest ping.
     sequence: u64,
-    /// When the newest ping went.
+    /// The time at which the latest ping was sent.
     pinged: Duration,
-    /// Another master reported this one as gone: it has to answer a ping of at least this number
-    /// until then.
+    /// The lowest ping sequence number that the master must answer, and the deadline for that. Set
+    /// when the master has been reported as down, or has just become the primary master.
     doubted: Option<(u64, Duration)>,
-    /// Over how long its minions spread when it dies, as it said itself while it lived.
+    /// The period over which this master's minions spread their reconnects if it fails, from its
+    /// last keepalive.
     window: Duration,
-    /// A second session is at hand.
+    /// Whether a standby session is ready, which shortens the ping timeout.
     hasty: bool,
-    /// When the oldest unanswered ping went.
+    /// The time since which the minion has been waiting for a pong without any other message on the
+    /// session. `None` if no ping is outstanding.
     waiting_since: Option<Duration>,
     next_ping: Duration,
+    /// The deadline for the next keepalive, and the timeout from which it was computed. `None` if
+    /// no keepalives are expected.
     keepalive_due: Option<(Duration, Duration)>,
     no_quorum_since: Option<Duration>,
-    /// What the master owes us, and until when.
+    /// The deadline for the next step of setting up the session (the key status or the
+    /// subscription), and the reason to give if the master misses it.
     owes: Option<(Duration, &'static str)>,
+    /// Whether the session has already been reported as stable.
     stable: bool,
-    /// When the first chunk of the message that is still arriving came.
+    /// The arrival time of the first chunk of the message that is still being received.
     receiving_since: Option<Duration>,
-    /// When the link was last seen to be congested.
+    /// The time at which the link was last seen to be congested.
     congested: Option<Duration>,
 }
 
 impl Vitals {
-    /// A session that stands since `now`.
-    pub fn new(patience: Patience, now: Duration) -> Self {
+    /// Starts tracking a session that was opened at `now`.
+    pub fn new(timeouts: Patience, now: Duration) -> Self {
         Self {
-            patience,
+            patience: timeouts,
             attached: now,
             sequence: 0,
             pinged: Duration::ZERO,
@@ -136,7 +154,7 @@ impl Vitals {
             hasty: false,
             window: Duration::ZERO,
             waiting_since: None,
-            next_ping: now + patience.ping_interval,
+            next_ping: now + timeouts.ping_interval,
             keepalive_due: None,
             no_quorum_since: None,
             owes: Some((
@@ -149,15 +167,17 @@ impl Vitals {
         }
     }
 
-    /// Since when.
+    /// Returns the time at which the session was opened.
     pub fn attached(&self) -> Duration {
         self.attached
     }
 
-    /// The master sent something on the session: it is alive, though its pong may be far back in a
-    /// long queue. A busy session needs pings only now and then, to measure the round trip. Without
-    /// a standby session the minion keeps its usual ping rate, because it then takes longer to give
-    /// up on a silent master.
+    /// Records that a message has arrived on the session. This shows that the master is alive, even
+    /// if its pong is still far back in a long queue.
+    ///
+    /// If a standby session is ready, this also postpones the next ping, because a busy session
+    /// needs pings only to measure the round trip. Without a standby session, the minion pings at
+    /// its usual rate, because it then takes longer to give up on a silent master.
     pub fn handle_heard(&mut self, now: Duration) {
         self.receiving_since = None;
         self.waiting_since = self.waiting_since.map(|_| now);
@@ -166,8 +186,8 @@ impl Vitals {
         }
     }
 
-    /// Counts a chunk of a long message on the session as a sign of life. Returns whether the
-    /// message is slow to arrive.
+    /// Records a chunk of a long message on the session as a sign of life. Returns whether the
+    /// message is arriving so slowly that the link counts as congested.
     pub fn handle_chunk(&mut self, now: Duration) -> bool {
         let since = self.receiving_since.unwrap_or(now);
         self.handle_heard(now);
@@ -175,61 +195,68 @@ impl Vitals {
         now.saturating_sub(since) >= SLOW_MESSAGE
     }
 
-    /// Counts a job on the fan-out, or a part of one, as a sign of life: the next keepalive may be
-    /// queued behind it.
+    /// Records a job on the fan-out, or a part of one, as a sign of life. This restarts the
+    /// keepalive timeout, because the next keepalive may be queued behind the job.
     pub fn handle_fanout_heard(&mut self, now: Duration) {
-        self.keepalive_due = self.keepalive_due.map(|(_, patience)| (now + patience, patience));
+        self.keepalive_due = self.keepalive_due.map(|(_, timeout)| (now + timeout, timeout));
     }
 
-    /// Notes that a long message is advancing slowly on some connection of this minion, in either
-    /// direction.
+    /// Records that a long message is making slow progress on any connection of this minion, in
+    /// either direction.
     pub fn handle_congestion(&mut self, now: Duration) {
         self.congested = Some(now);
     }
 
-    /// Postpones `due` until `patience` after the link was last congested, by at most
-    /// [`CONGESTION_GRACE_MAX`].
-    fn with_grace(&self, due: Duration, patience: Duration) -> Duration {
+    /// Returns the deadline `due`, postponed until `timeout` after the link was last congested. It
+    /// is postponed by at most [`CONGESTION_GRACE_MAX`].
+    fn with_grace(&self, due: Duration, timeout: Duration) -> Duration {
         self.congested
-            .map_or(due, |congested| (congested + patience).clamp(due, due + CONGESTION_GRACE_MAX))
+            .map_or(due, |congested| (congested + timeout).clamp(due, due + CONGESTION_GRACE_MAX))
     }
 
-    /// Returns when the oldest unanswered ping, which has waited `since`, times out.
+    /// Returns the deadline for a pong that the minion has been waiting for since the time `since`.
     fn pong_due(&self, since: Duration) -> Duration {
         self.with_grace(since + self.ping_timeout(), self.ping_timeout())
     }
 
-    /// A sign of life at `now` makes the next ping wait for an interval, but not for longer than
-    /// `most` after the one before. The first one waits for nothing: it measures the round trip.
-    fn put_off_ping(&mut self, most: Duration, now: Duration) {
+    /// Postpones the next ping to one interval after `now`, but to no later than `gap_max` after
+    /// the previous ping.
+    ///
+    /// Does not postpone the first ping, which measures the round trip, or a ping to a master that
+    /// was reported as down.
+    fn put_off_ping(&mut self, gap_max: Duration, now: Duration) {
         if self.doubted.is_none() && self.sequence > 0 {
-            let latest = self.pinged + most.min(PING_WITHIN);
+            let latest = self.pinged + gap_max.min(PING_WITHIN);
             self.next_ping = self.next_ping.max((now + self.patience.ping_interval).min(latest));
         }
     }
 
-    /// The master answered the ping `sequence`. Gives the round trip if it was the newest, and did
-    /// not wait behind a long message.
+    /// Records the master's pong for the ping `sequence`, and whether the master has a `quorum`.
+    ///
+    /// Returns the round-trip time if the pong answers the latest ping and was not delayed by
+    /// congestion.
     pub fn handle_pong(&mut self, sequence: u64, quorum: bool, now: Duration) -> Option<Duration> {
         self.handle_quorum(quorum, now);
 
-        // Not the answer to a ping: it tells of its quorum, and lives.
+        // Sequence 0 is an unsolicited pong. It only reports the quorum and shows that the master
+        // is alive.
         if sequence == 0 {
             self.handle_heard(now);
             return None;
         }
 
-        // An older ping's answer shows life just now; the younger ones may still be in flight on a
-        // slow link.
+        // A pong for an older ping restarts the timeout, because later pings may still be in
+        // transit on a slow link.
         self.waiting_since = (sequence < self.sequence).then_some(now);
-        self.doubted = self.doubted.filter(|(asked, _)| sequence < *asked);
+        self.doubted = self.doubted.filter(|(required, _)| sequence < *required);
         let was_delayed = self.congested.is_some_and(|congested| congested >= self.pinged);
         (sequence == self.sequence && !was_delayed).then(|| now.saturating_sub(self.pinged))
     }
 
-    /// Other masters say that this one does not answer. It is pinged at once, and counts as gone if
-    /// it has not answered when it is this minion's turn after `slot`, and not before it had a fair
-    /// time.
+    /// Records that other masters report this master as down. The next poll then pings it.
+    ///
+    /// The master counts as gone if it has not answered within `slot`, the delay assigned to this
+    /// minion's switch. It always gets at least [`SUSPECT_PONG_TIMEOUT`].
     pub fn handle_doubt(&mut self, slot: Duration, now: Duration) {
         if self.doubted.is_none() {
             self.doubted = Some((self.sequence + 1, now + slot.max(DENY_WITHIN)));
@@ -237,26 +264,30 @@ impl Vitals {
         }
     }
 
-    /// Whether a second session is at hand, so that this one is given up sooner.
-    pub fn set_hasty(&mut self, hasty: bool) {
-        self.hasty = hasty;
+    /// Sets whether a standby session is ready. If so, the minion gives up on a silent master
+    /// sooner.
+    pub fn set_hasty(&mut self, has_standby: bool) {
+        self.hasty = has_standby;
     }
 
-    /// The session that waited is the one that the minion works through from now on. It was pinged
-    /// seldom, so it has to show at once that it is worth it.
-    pub fn handle_promoted(&mut self, patience: Patience, now: Duration) {
-        self.patience = patience;
+    /// Records that this standby session has become the primary session, with new `timeouts`.
+    ///
+    /// The session was pinged only rarely, so the master must now answer a ping promptly. The
+    /// subscription to its fan-out must also succeed in time.
+    pub fn handle_promoted(&mut self, timeouts: Patience, now: Duration) {
+        self.patience = timeouts;
         self.owes = Some((now + SUBSCRIBE_WITHIN, "it did not let us listen to its fan-out"));
-        self.handle_doubt(patience.ping_interval, now);
+        self.handle_doubt(timeouts.ping_interval, now);
     }
 
-    /// Over how long this master's minions spread their first attempts at others when it is lost;
-    /// nothing in a small fleet.
+    /// Returns the period over which this master's minions spread their reconnects if it is lost.
+    /// The period is zero in a small fleet.
     pub fn window(&self) -> Duration {
         self.window
     }
 
-    /// Whether the master has a quorum, as far as it said.
+    /// Returns whether the master has a quorum, according to its last pong or keepalive. Returns
+    /// `true` if it has not reported yet.
     pub fn has_quorum(&self) -> bool {
         self.no_quorum_since.is_none()
     }
@@ -266,34 +297,38 @@ impl Vitals {
         if self.hasty { timeout * HASTE.0 / HASTE.1 } else { timeout }
     }
 
-    /// The master said what it thinks of our key. An accepted minion is owed the fan-out.
+    /// Records that the master has reported whether the minion's key is `accepted`. If it is, and
+    /// the minion is not yet subscribed to the fan-out, starts the deadline for subscribing.
     pub fn handle_key_status(&mut self, accepted: bool, now: Duration) {
-        let is_owed = accepted && self.keepalive_due.is_none();
-        self.owes =
-            is_owed.then_some((now + SUBSCRIBE_WITHIN, "it did not let us listen to its fan-out"));
+        let must_subscribe = accepted && self.keepalive_due.is_none();
+        self.owes = must_subscribe
+            .then_some((now + SUBSCRIBE_WITHIN, "it did not let us listen to its fan-out"));
     }
 
-    /// The subscription stands: keepalives are expected from now on.
+    /// Records that the subscription to the fan-out is open, so keepalives are expected from now
+    /// on.
     pub fn handle_subscribed(&mut self, now: Duration) {
         self.owes = None;
         self.keepalive_due =
             Some((now + self.patience.keepalive_silence_max, self.patience.keepalive_silence_max));
     }
 
-    /// A genuine keepalive.
+    /// Records an authenticated keepalive. Restarts the keepalive timeout, postpones the next ping,
+    /// and stores the master's reconnect window and quorum.
     pub fn handle_keepalive(&mut self, keepalive: &Keepalive, now: Duration) {
-        // Three intervals, but never below a second: a busy master's timer may be late by that.
-        let patience =
+        // Allow three intervals, but at least a second, because a busy master's timer may be that
+        // late.
+        let timeout =
             Duration::from_millis(keepalive.next_ms.saturating_mul(3)).max(Duration::from_secs(1));
-        let patience = patience.min(self.patience.keepalive_silence_max);
-        self.keepalive_due = Some((now + patience, patience));
+        let timeout = timeout.min(self.patience.keepalive_silence_max);
+        self.keepalive_due = Some((now + timeout, timeout));
         self.window = Duration::from_millis(keepalive.reconnect_window_ms).min(WINDOW_MAX);
         self.put_off_ping(self.patience.ping_interval * PING_PUT_OFF_MAX, now);
         self.handle_quorum(keepalive.quorum, now);
     }
 
-    /// Stops waiting for the next keepalive. Keepalives that come through the session may queue
-    /// behind a download, and pings already show whether the session is alive.
+    /// Stops waiting for the next keepalive. This is for keepalives that come through the session,
+    /// where they may queue behind a download. Pings already show whether the session is alive.
     pub fn waive_keepalive(&mut self) {
         self.keepalive_due = None;
     }
@@ -302,15 +337,18 @@ impl Vitals {
         self.no_quorum_since = if quorum { None } else { self.no_quorum_since.or(Some(now)) };
     }
 
-    /// Whether the session has just lived long enough; `true` once.
+    /// Returns `true` exactly once, when the session has lasted long enough to count as stable.
     pub fn poll_stable(&mut self, now: Duration) -> bool {
         let stable = now.saturating_sub(self.attached) >= STABLE;
         stable && !std::mem::replace(&mut self.stable, true)
     }
 
-    /// What there is to do at `now`.
+    /// Checks all timeouts at `now`, and returns the action to take. If the action is a ping, it is
+    /// recorded as sent.
     pub fn poll(&mut self, now: Duration) -> Pulse {
         self.forgive(now);
+
+        // The master is gone if any expected sign of life is overdue.
         if let Some(since) = self.waiting_since
             && now >= self.pong_due(since)
         {
@@ -325,15 +363,15 @@ impl Vitals {
         {
             return Pulse::Gone("it was reported as down and did not answer a ping".to_owned());
         }
-        if let Some((due, patience)) = self.keepalive_due
-            && now >= self.with_grace(due, patience)
+        if let Some((due, timeout)) = self.keepalive_due
+            && now >= self.with_grace(due, timeout)
         {
-            return Pulse::Gone(format!("no keepalive for {} ms", patience.as_millis()));
+            return Pulse::Gone(format!("no keepalive for {} ms", timeout.as_millis()));
         }
-        if let Some((due, what)) = self.owes
+        if let Some((due, reason)) = self.owes
             && now >= self.with_grace(due, self.ping_timeout())
         {
-            return Pulse::Gone(what.to_owned());
+            return Pulse::Gone(reason.to_owned());
         }
 
         if now >= self.next_ping {
@@ -346,7 +384,7 @@ impl Vitals {
 
         match self.no_quorum_since {
             Some(since) if now.saturating_sub(since) >= self.patience.no_quorum => {
-                // Asked again after another while of patience.
+                // Restart the timer, so that this is reported again after another timeout.
                 self.no_quorum_since = Some(now);
                 Pulse::NoQuorum(now.saturating_sub(since))
             }
@@ -354,8 +392,9 @@ impl Vitals {
         }
     }
 
-    /// A minion that itself stood still (a frozen process, a disk that took its time) polls late,
-    /// and the signs of life are in its queues: it does not blame its master for the time it slept.
+    /// Extends all deadlines if this poll is late because the minion itself was stalled, for
+    /// example by a frozen process or a slow disk. The master's signs of life may be waiting unread
+    /// in the minion's queues.
     fn forgive(&mut self, now: Duration) {
         let late = now.saturating_sub(self.sign_due());
         if late < OWN_LATENESS_MAX {
@@ -363,31 +402,32 @@ impl Vitals {
         }
 
         self.waiting_since = self.waiting_since.map(|since| since + late);
-        self.keepalive_due = self.keepalive_due.map(|(due, patience)| (due + late, patience));
-        self.owes = self.owes.map(|(due, what)| (due + late, what));
-        self.doubted = self.doubted.map(|(asked, due)| (asked, due + late));
+        self.keepalive_due = self.keepalive_due.map(|(due, timeout)| (due + late, timeout));
+        self.owes = self.owes.map(|(due, reason)| (due + late, reason));
+        self.doubted = self.doubted.map(|(required, due)| (required, due + late));
     }
 
-    /// When the next sign of life is due, or the next ping. After a poll it lies ahead.
+    /// Returns the earliest time at which a ping must be sent or a sign of life is overdue. Right
+    /// after a poll, this time is in the future.
     fn sign_due(&self) -> Duration {
         let mut due = self.next_ping;
         if let Some(since) = self.waiting_since {
             due = due.min(self.pong_due(since));
         }
-        if let Some((keepalive_due, patience)) = self.keepalive_due {
-            due = due.min(self.with_grace(keepalive_due, patience));
+        if let Some((keepalive_due, timeout)) = self.keepalive_due {
+            due = due.min(self.with_grace(keepalive_due, timeout));
         }
-        if let Some((owed, _)) = self.owes {
-            due = due.min(self.with_grace(owed, self.ping_timeout()));
+        if let Some((setup_due, _)) = self.owes {
+            due = due.min(self.with_grace(setup_due, self.ping_timeout()));
         }
-        if let Some((_, doubted)) = self.doubted {
-            due = due.min(self.with_grace(doubted, DENY_WITHIN));
+        if let Some((_, pong_due)) = self.doubted {
+            due = due.min(self.with_grace(pong_due, DENY_WITHIN));
         }
 
         due
     }
 
-    /// When to poll next.
+    /// Returns the time at which the tracker should next be polled.
     pub fn deadline(&self) -> Duration {
         let mut deadline = self.sign_due();
         if let Some(since) = self.no_quorum_since {

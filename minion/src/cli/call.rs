@@ -1,5 +1,5 @@
-//! `saltern-minion call`: one function, here and now, with files and pillar from the masters or
-//! from directories of this host.
+//! The subcommand `saltern-minion call`, which runs one function in this process. Files and pillar
+//! come either from the masters or from directories on this host.
 
 use super::{EXIT_USAGE, MinionCliError, SettingsArgs, nested, run_once, start_logging};
 use crate::dir::Directory;
@@ -22,7 +22,8 @@ use tokio::signal::unix::{SignalKind, signal};
 pub(super) struct CallArgs {
     #[command(flatten)]
     settings: SettingsArgs,
-    /// Ask no master: use file_roots and pillar_roots of this host. Naming a root implies it
+    /// Use this host's file_roots and pillar_roots instead of the masters. Implied by --file-root
+    /// and --pillar-root
     #[arg(long)]
     local: bool,
     /// A directory of the state tree; may be repeated [default: file_roots, else /srv/salt]
@@ -31,15 +32,15 @@ pub(super) struct CallArgs {
     /// A directory of the pillar tree; may be repeated [default: pillar_roots, else /srv/pillar]
     #[arg(long, value_name = "DIR", value_parser = dir)]
     pillar_root: Vec<PathBuf>,
-    /// End with the function's own retcode instead of 1 where it fails
+    /// If the function fails, exit with its own retcode instead of 1
     #[arg(long)]
     retcode_passthrough: bool,
-    /// How to print the result.
+    /// The output format.
     #[arg(short, long, value_enum, default_value_t = Output::Nested)]
     output: Output,
-    /// module.function, e.g. grains.items
+    /// The function to run, as module.function, e.g. grains.items
     function: String,
-    /// Arguments; NAME=VALUE passes one by name
+    /// The function's arguments. NAME=VALUE passes a keyword argument
     #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
     arguments: Vec<String>,
 }
@@ -50,11 +51,15 @@ enum Output {
     Json,
 }
 
-/// A root that is named has to be there: a mistyped one would be an empty pillar.
+/// Parses a directory argument into an absolute path.
+///
+/// Fails if the directory cannot be read. Otherwise a mistyped root would silently give an empty
+/// pillar.
 pub(super) fn dir(text: &str) -> std::io::Result<PathBuf> {
     std::fs::read_dir(text).and_then(|_| std::path::absolute(text))
 }
 
+/// Runs the function named in `args`, prints its result and returns the exit code.
 pub(super) fn run(args: CallArgs) -> Result<ExitCode, MinionCliError> {
     start_logging(args.settings.log_level.as_deref().unwrap_or("warn"), "text")?;
     let config = args.settings.load()?;
@@ -63,18 +68,22 @@ pub(super) fn run(args: CallArgs) -> Result<ExitCode, MinionCliError> {
         call.map_err(|error| MinionCliError { line: error.to_string(), code: EXIT_USAGE })?;
     let dir = Directory::at(Arc::new(SystemDisk), &config.data_dir);
 
-    // A user who may not read the data directory sees the grains without those set by hand.
-    let set = dir.grains().unwrap_or_default();
+    // A user who cannot read the data directory gets the grains without those that were set by
+    // hand.
+    let stored_grains = dir.grains().unwrap_or_default();
 
-    let id = dir
-        .id()
-        .ok()
-        .flatten()
-        .filter(|_| config.id_is_hostname)
-        .unwrap_or_else(|| config.id.clone());
+    // The id saved by the last run has priority over the host name, but not over a configured id.
+    let id = match dir.id() {
+        Ok(Some(saved_id)) if config.id_is_hostname => saved_id,
+        _ => config.id.clone(),
+    };
 
-    let grains =
-        Arc::new(grains::merged(&id, &grains::facts_with_tree(&dir), &config.grains, &set));
+    let grains = Arc::new(grains::merged(
+        &id,
+        &grains::facts_with_tree(&dir),
+        &config.grains,
+        &stored_grains,
+    ));
     let context = Context {
         id,
         grains,
@@ -83,8 +92,9 @@ pub(super) fn run(args: CallArgs) -> Result<ExitCode, MinionCliError> {
         job: None,
     };
 
+    // Take files and pillar from this host, or from the masters through the running minion.
     let mut settings = config.states;
-    let mut site = Site::local(config.data_dir);
+    let mut location = Site::local(config.data_dir);
     if args.local
         || config.masters.is_empty()
         || !args.file_root.is_empty()
@@ -92,28 +102,37 @@ pub(super) fn run(args: CallArgs) -> Result<ExitCode, MinionCliError> {
     {
         settings.local = true;
     } else {
-        site.masters = Some(Arc::new(Socket::of_running(&site.data_dir)));
+        location.masters = Some(Arc::new(Socket::of_running(&location.data_dir)));
     }
 
-    for (given, roots) in
+    // Roots on the command line replace the configured ones.
+    for (flag_dirs, roots) in
         [(args.file_root, &mut settings.file_roots), (args.pillar_root, &mut settings.pillar_roots)]
     {
-        if !given.is_empty() {
-            *roots = vec![(BASE.into(), given)];
+        if !flag_dirs.is_empty() {
+            *roots = vec![(BASE.into(), flag_dirs)];
         }
     }
 
-    let outcome = run_once(unless_signalled(saltern_states::run(context, settings, site, call)))??;
+    let outcome =
+        run_once(unless_signalled(saltern_states::run(context, settings, location, call)))??;
     let text = match args.output {
         Output::Nested => format!("local:\n{}\n", nested::render(&outcome.value, 4)),
         Output::Json => format!("{:#}\n", serde_json::json!({ "local": outcome.value })),
     };
     std::io::stdout().write_all(text.as_bytes()).map_err(MinionCliError::other)?;
-    let own = u8::try_from(outcome.retcode).ok().filter(|_| args.retcode_passthrough);
-    Ok(own.unwrap_or(u8::from(!outcome.success)).into())
+
+    let exit_code = match u8::try_from(outcome.retcode) {
+        Ok(retcode) if args.retcode_passthrough => retcode,
+        _ => u8::from(!outcome.success),
+    };
+    Ok(exit_code.into())
 }
 
-/// Commands run in process groups of their own, which Ctrl-C does not reach: dropping `work` ends
+/// Awaits `work`, unless SIGINT or SIGTERM arrives first. In that case it drops `work` and fails
+/// with exit code 130 or 143.
+///
+/// Commands run in their own process groups, which Ctrl-C does not reach. Dropping `work` kills
 /// them.
 async fn unless_signalled(work: impl Future<Output = Outcome>) -> Result<Outcome, MinionCliError> {
     let mut interrupt = signal(SignalKind::interrupt()).map_err(MinionCliError::other)?;

@@ -1,8 +1,14 @@
 //! The command line of `saltern-minion`.
 //!
-//! Exit codes: 0 success · 1 a function failed · 64 the command line is wrong · 70 a fault of the
-//! minion itself · 75 the host has no name yet · 78 the configuration or the data directory is
-//! wrong. Every error is one line on standard error.
+//! The exit codes are:
+//! - 0: success.
+//! - 1: a function failed.
+//! - 64: the command line is invalid.
+//! - 70: the minion had an internal error.
+//! - 75: the host has no name yet.
+//! - 78: the configuration or the data directory is invalid.
+//!
+//! Every error is printed as one line on standard error.
 
 mod call;
 mod nested;
@@ -32,23 +38,23 @@ use std::sync::Arc;
 use std::time::Duration;
 use tracing_subscriber::EnvFilter;
 
-/// sysexits.h: the command line is wrong.
+/// The exit code for an invalid command line (`EX_USAGE` in sysexits.h).
 const EXIT_USAGE: u8 = 64;
 
-/// sysexits.h: a fault of the program itself.
+/// The exit code for an internal error (`EX_SOFTWARE` in sysexits.h).
 const EXIT_SOFTWARE: u8 = 70;
 
-/// sysexits.h: it may work later.
+/// The exit code for a failure that may go away on a later attempt (`EX_TEMPFAIL` in sysexits.h).
 const EXIT_TEMPORARY: u8 = 75;
 
-/// sysexits.h: something is configured wrong.
+/// The exit code for an invalid configuration (`EX_CONFIG` in sysexits.h).
 const EXIT_CONFIG: u8 = 78;
 
-/// Threads for functions that block. They live while they are needed only; a minion at rest has
-/// none.
+/// The maximum number of threads for blocking functions. The threads exist only while they are
+/// needed, so an idle minion has none.
 const BLOCKING_THREADS_MAX: usize = 8;
 
-/// The minion of Saltern: takes jobs from any master of its cluster.
+/// The Saltern minion, which runs jobs from any master of its cluster.
 #[derive(Debug, Parser)]
 #[command(name = "saltern-minion", version, args_conflicts_with_subcommands = true)]
 struct Cli {
@@ -60,14 +66,14 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Attaches to a master and takes jobs until it is stopped. The default.
+    /// Connects to a master and runs jobs until the minion is stopped. This is the default.
     Run {
         #[command(flatten)]
         settings: SettingsArgs,
     },
-    /// Runs one function here and now, without a master.
+    /// Runs one function on this host immediately, without a job from a master.
     Call(call::CallArgs),
-    /// Assesses or tests a state tree. `saltern` starts it; people do not.
+    /// Assesses or tests a state tree. For internal use by `saltern`.
     #[command(hide = true)]
     Tree(tree::TreeArgs),
     /// Prints the fingerprint of this minion's key, to compare with what `saltern key list` shows.
@@ -75,7 +81,7 @@ enum Command {
         #[command(flatten)]
         settings: SettingsArgs,
     },
-    /// Runs one job, which comes on standard input. The minion starts it; people do not.
+    /// Runs one job that is read from standard input. For internal use by the minion.
     #[command(hide = true)]
     Supervise {
         /// The data directory.
@@ -89,24 +95,25 @@ struct SettingsArgs {
     /// The configuration file [default: /etc/saltern/minion.yaml, if it exists]
     #[arg(short, long, env = "SALTERN_MINION_CONFIG")]
     config: Option<PathBuf>,
-    /// The minion's id [default: that of the last run, else the host's name]
+    /// The minion's id [default: the id of the last run, else the host name]
     #[arg(long)]
     id: Option<String>,
-    /// Masters, comma separated, HOST or HOST:PORT
+    /// The masters as HOST or HOST:PORT, separated by commas
     #[arg(long, value_delimiter = ',')]
     master: Vec<String>,
-    /// SHA-256 of the cluster CA's key
+    /// The SHA-256 fingerprint of the cluster CA's public key
     #[arg(long)]
     ca_fingerprint: Option<String>,
-    /// Where key, journal and outbox are kept
+    /// The directory for the minion's key, job journal and unsent returns
     #[arg(long)]
     data_dir: Option<String>,
-    /// error, warn, info, debug or trace, or a filter of tracing
+    /// The log level (error, warn, info, debug or trace), or a `tracing` filter
     #[arg(short, long)]
     log_level: Option<String>,
 }
 
 impl SettingsArgs {
+    /// Loads the configuration from the files, the environment and these flags.
     fn load(self) -> Result<Config, MinionCliError> {
         let keys = MinionKeys {
             id: self.id,
@@ -117,7 +124,7 @@ impl SettingsArgs {
             ..MinionKeys::default()
         };
 
-        // A name that is no UTF-8 is none of ours.
+        // A variable whose name is not UTF-8 cannot be a setting of the minion, so it is skipped.
         let environment =
             std::env::vars_os().filter_map(|(name, value)| Some((name.into_string().ok()?, value)));
         let environment =
@@ -127,23 +134,25 @@ impl SettingsArgs {
     }
 }
 
-/// Why the program ends with another code than 0: one line, and the code.
+/// A failure of the program: a one-line message and a non-zero exit code.
 struct MinionCliError {
     line: String,
     code: u8,
 }
 
 impl MinionCliError {
+    /// Creates an error with the exit code for an invalid configuration.
     fn config(error: impl Display) -> Self {
         Self { line: error.to_string(), code: EXIT_CONFIG }
     }
 
+    /// Creates an error with the general exit code 1.
     fn other(error: impl Display) -> Self {
         Self { line: error.to_string(), code: 1 }
     }
 }
 
-/// The whole program.
+/// Parses the command line, runs the chosen subcommand and returns the program's exit code.
 pub fn main(arguments: impl Iterator<Item = OsString>) -> ExitCode {
     let cli = match Cli::try_parse_from(arguments) {
         Ok(cli) => cli,
@@ -166,15 +175,16 @@ pub fn main(arguments: impl Iterator<Item = OsString>) -> ExitCode {
 
     match result {
         Ok(code) => code,
-        Err(failed) => {
+        Err(failure) => {
             // A supervisor's standard error may be a pipe whose reader is gone.
-            let _ = writeln!(std::io::stderr(), "saltern-minion: {}", failed.line);
-            ExitCode::from(failed.code)
+            let _ = writeln!(std::io::stderr(), "saltern-minion: {}", failure.line);
+            ExitCode::from(failure.code)
         }
     }
 }
 
-/// One thread runs the whole minion: a handful of tasks that wait.
+/// Builds a single-threaded Tokio runtime. One thread is enough, because the minion consists of a
+/// few tasks that mostly wait.
 fn runtime() -> Result<tokio::runtime::Runtime, MinionCliError> {
     let mut builder = tokio::runtime::Builder::new_current_thread();
     builder
@@ -184,8 +194,10 @@ fn runtime() -> Result<tokio::runtime::Runtime, MinionCliError> {
     builder.build().map_err(MinionCliError::other)
 }
 
-/// Runs one call or job. If that was stopped, its thread may finish the file that it writes, but
-/// not a template's long loop.
+/// Runs `work`, which is one function call or job, on a new runtime and returns its output.
+///
+/// If the work was cancelled, its blocking thread gets two more seconds. This is enough to finish
+/// writing a file, but a long loop in a template cannot delay the exit further.
 fn run_once<T>(work: impl Future<Output = T>) -> Result<T, MinionCliError> {
     let runtime = runtime()?;
     let result = runtime.block_on(work);
@@ -193,6 +205,8 @@ fn run_once<T>(work: impl Future<Output = T>) -> Result<T, MinionCliError> {
     Ok(result)
 }
 
+/// Sends the log to standard error. `level` is a log level or a `tracing` filter, and `format` is
+/// `text` or `json`. Fails if either is invalid.
 fn start_logging(level: &str, format: &str) -> Result<(), MinionCliError> {
     use std::io::IsTerminal;
 
@@ -217,7 +231,7 @@ fn start_logging(level: &str, format: &str) -> Result<(), MinionCliError> {
     Ok(())
 }
 
-/// Whether `id` is what hosts are called before they have a name.
+/// Returns whether `id` is a default name of an unnamed host, such as `localhost` or `127.0.0.1`.
 fn is_placeholder(id: &MinionId) -> bool {
     let host = id.as_str().split('.').next().unwrap_or_default().trim_matches('-');
     matches!(
@@ -229,17 +243,21 @@ fn is_placeholder(id: &MinionId) -> bool {
         .is_ok_and(|address| address.is_loopback() || address.is_unspecified())
 }
 
-/// The id to run under: the configured one, else the one of the last run, else the host's name.
+/// Chooses the minion's id and saves it in the data directory. A configured id has priority, then
+/// the id saved by the last run, then the host name.
+///
+/// Fails if the id is a placeholder such as `localhost`, or if it cannot be read or saved.
 fn settle_id(config: &Config) -> Result<MinionId, MinionCliError> {
     let dir = Directory::at(Arc::new(Reserve::of(&config.data_dir)), &config.data_dir);
-    let kept = if config.id_is_hostname { dir.id().map_err(MinionCliError::config)? } else { None };
-    let id = kept.unwrap_or_else(|| config.id.clone());
+    let saved_id =
+        if config.id_is_hostname { dir.id().map_err(MinionCliError::config)? } else { None };
+    let id = saved_id.unwrap_or_else(|| config.id.clone());
     if is_placeholder(&id) {
         let line = format!(
             "{id} is the default name of an unnamed host: give this host a name, or set `id`"
         );
 
-        // The host's name may only be late, so systemd is to try again.
+        // The host may get its name later during boot, so let systemd try again.
         return Err(MinionCliError {
             line,
             code: if config.id_is_hostname { EXIT_TEMPORARY } else { EXIT_CONFIG },
@@ -250,6 +268,7 @@ fn settle_id(config: &Config) -> Result<MinionId, MinionCliError> {
     Ok(id)
 }
 
+/// Runs the minion until it is stopped, holding the lock on its data directory.
 fn run(mut config: Config) -> Result<ExitCode, MinionCliError> {
     start_logging(&config.log_level, &config.log_format)?;
     if config.masters.is_empty() {
@@ -264,15 +283,19 @@ fn run(mut config: Config) -> Result<ExitCode, MinionCliError> {
     let runtime = runtime()?;
     let result = runtime.block_on(serve(config));
 
-    // A function that hangs in the kernel must not hold up the end; nothing that has to be kept is
-    // in such a thread.
+    // A function that hangs in the kernel must not delay the exit. Blocking threads hold nothing
+    // that must be persisted, so they are not awaited.
     runtime.shutdown_background();
     result
 }
 
+/// Starts the agent (the minion's main loop) and runs it until a stop signal arrives.
+///
+/// Fails if the agent cannot start, or if its loop ends unexpectedly.
 async fn serve(config: Config) -> Result<ExitCode, MinionCliError> {
     let mut stop_signals = StopSignals::listen().map_err(MinionCliError::other)?;
     signals::log_user_signals().map_err(MinionCliError::other)?;
+
     let limits = ConnectionLimits {
         congestion: config.tcp_congestion.clone(),
         ..ConnectionLimits::default()
@@ -285,17 +308,26 @@ async fn serve(config: Config) -> Result<ExitCode, MinionCliError> {
         disk: Arc::new(Reserve::of(&config.data_dir)),
     };
 
+    // Start the agent, which runs each job in a supervisor process, and report readiness to
+    // systemd.
     let dir = Directory::open(io.disk.clone(), &config.data_dir).map_err(MinionCliError::config)?;
     let executor = Arc::new(Supervised::new("/proc/self/exe", dir));
     let id = config.id.clone();
     let masters = config.masters.clone();
     let data_dir = config.data_dir.clone();
     let agent = Agent::start(config, io, executor).map_err(MinionCliError::config)?;
-    tracing::info!(%id, fingerprint = %agent.status().fingerprint, ?masters, "saltern-minion {}", env!("CARGO_PKG_VERSION"));
+    tracing::info!(
+        %id,
+        fingerprint = %agent.status().fingerprint,
+        ?masters,
+        "saltern-minion {}",
+        env!("CARGO_PKG_VERSION")
+    );
     if let Err(error) = sd_notify::notify(&[sd_notify::NotifyState::Ready]) {
         tracing::debug!(%error, "systemd was not told");
     }
 
+    // Until a stop signal arrives, relay local calls to the masters and feed the watchdog.
     tokio::select! {
         () = stop_signals.next() => {}
         () = saltern_states::masters::serve(&data_dir, agent.relay()) => {}
@@ -303,7 +335,10 @@ async fn serve(config: Config) -> Result<ExitCode, MinionCliError> {
         // A process without its loop would look alive and take no job; exit, so that the service
         // manager restarts it.
         () = agent.ended() => {
-            return Err(MinionCliError { line: "the agent's loop ended with an internal error".into(), code: EXIT_SOFTWARE });
+            return Err(MinionCliError {
+                line: "the agent's loop ended with an internal error".into(),
+                code: EXIT_SOFTWARE,
+            });
         }
     }
 
@@ -313,18 +348,21 @@ async fn serve(config: Config) -> Result<ExitCode, MinionCliError> {
     Ok(ExitCode::SUCCESS)
 }
 
+/// Prints the fingerprint of the minion's key, generating the key first if there is none.
 fn fingerprint(config: &Config) -> Result<ExitCode, MinionCliError> {
     let dir = Directory::at(Arc::new(SystemDisk), &config.data_dir);
-    let known = dir.has_identity().map_err(MinionCliError::config)?;
+    let has_key = dir.has_identity().map_err(MinionCliError::config)?;
 
-    // The key is made here if need be, but not while a minion may be making it.
+    // Take the lock before generating a key, because a running minion may be generating one too.
     let _lock =
-        if known { None } else { Some(lock(&config.data_dir).map_err(MinionCliError::config)?) };
+        if has_key { None } else { Some(lock(&config.data_dir).map_err(MinionCliError::config)?) };
     let identity = dir.identity(&SystemEntropy).map_err(MinionCliError::config)?;
     println!("{}", identity.public_key().fingerprint());
     Ok(ExitCode::SUCCESS)
 }
 
+/// Acts as the supervisor of one job, which is read from standard input. `root` is the minion's
+/// data directory.
 fn supervise_here(root: PathBuf) -> Result<ExitCode, MinionCliError> {
     let dir = Directory::at(Arc::new(Reserve::of(&root)), root);
     let clock = Arc::new(SystemClock::new());

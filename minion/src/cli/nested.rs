@@ -1,14 +1,16 @@
-//! Salt's nested output of one value.
+//! Formats a value like Salt's `nested` outputter.
 
 use saltern_wire::Value;
 
-/// The value as Salt prints it, each line indented by `indent` spaces.
+/// Formats `value` as Salt's `nested` outputter does, with each line indented by `indent` spaces.
 pub(super) fn render(value: &Value, indent: usize) -> String {
     let mut lines = Vec::new();
     put(&mut lines, value, indent, "");
     lines.join("\n")
 }
 
+/// Appends the lines for `value` to `lines`, indented by `indent` spaces. `prefix` is a list marker
+/// that goes before the value, or is empty.
 fn put(lines: &mut Vec<String>, value: &Value, indent: usize, prefix: &str) {
     let pad = " ".repeat(indent);
     match value {
@@ -17,9 +19,10 @@ fn put(lines: &mut Vec<String>, value: &Value, indent: usize, prefix: &str) {
         Value::Bool(false) => lines.push(format!("{pad}{prefix}False")),
         Value::Number(number) => lines.push(format!("{pad}{prefix}{number}")),
         Value::String(text) => {
-            for (at, line) in text.lines().enumerate() {
-                let shown = if at == 0 { prefix.to_owned() } else { " ".repeat(prefix.len()) };
-                lines.push(format!("{pad}{shown}{line}").trim_end().to_owned());
+            for (index, line) in text.lines().enumerate() {
+                let line_prefix =
+                    if index == 0 { prefix.to_owned() } else { " ".repeat(prefix.len()) };
+                lines.push(format!("{pad}{line_prefix}{line}").trim_end().to_owned());
             }
         }
         Value::Array(items) => {

@@ -1,5 +1,6 @@
-//! The work behind `saltern assess` and `saltern state test`, which link no state engine. Each
-//! prints one JSON document.
+//! The hidden subcommand `tree`, which does the work of `saltern assess` and `saltern state test`.
+//! The `saltern` program does not link the state engine, so it runs this subcommand and reads the
+//! one JSON document that is printed.
 
 use super::call::dir;
 use super::{EXIT_USAGE, MinionCliError, SettingsArgs};
@@ -23,22 +24,23 @@ use std::sync::Arc;
 pub(super) struct TreeArgs {
     #[arg(value_enum)]
     task: Task,
-    /// The SLS whose tests are meant; all without any.
+    /// The SLS names whose tests are run. Without any, all tests are run.
     sls: Vec<String>,
     #[arg(long, value_parser = dir)]
     file_root: Vec<PathBuf>,
     #[arg(long, value_parser = dir)]
     pillar_root: Vec<PathBuf>,
-    /// The environment that the directories stand for.
+    /// The environment under which the given directories are served.
     #[arg(long)]
     saltenv: Option<String>,
-    /// A file of grains by minion id.
+    /// A YAML file that maps minion ids to their grains.
     #[arg(long)]
     grains: Option<PathBuf>,
     #[command(flatten)]
     settings: SettingsArgs,
 }
 
+/// The work to do on the state tree.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Task {
     Assess,
@@ -48,6 +50,7 @@ enum Task {
     TestThrowaway,
 }
 
+/// Runs the task on a thread with a stack large enough for rendering, and prints the JSON result.
 pub(super) fn run(args: TreeArgs) -> Result<ExitCode, MinionCliError> {
     let thread = std::thread::Builder::new()
         .stack_size(STACK_BYTES)
@@ -59,6 +62,8 @@ pub(super) fn run(args: TreeArgs) -> Result<ExitCode, MinionCliError> {
 }
 
 impl TreeArgs {
+    /// Assesses the state tree or runs its tests, as `self.task` selects, and returns the result as
+    /// JSON.
     fn work(&self) -> Result<Value, MinionCliError> {
         let config = self.settings.clone().load()?;
         let grains = Arc::new(grains::merged(
@@ -77,6 +82,8 @@ impl TreeArgs {
             job: None,
         };
 
+        // Serve the given directories locally, both as `base` and as the requested environment. The
+        // configured masters and environments do not apply.
         let environments = BTreeSet::from([BASE, self.saltenv.as_deref().unwrap_or(BASE)]);
         let [file_roots, pillar_roots] = [&self.file_root, &self.pillar_root].map(|dirs| {
             environments.iter().map(|name| (name.to_string(), dirs.clone())).collect::<Vec<_>>()
@@ -86,14 +93,16 @@ impl TreeArgs {
             .options
             .retain(|key, _| !["master", "saltenv", "pillarenv"].contains(&key.as_str()));
         settings.options.extend(self.saltenv.clone().map(|name| ("saltenv".into(), name.into())));
+
         let scratch = tempfile::tempdir().map_err(MinionCliError::other)?;
         if !matches!(self.task, Task::Assess | Task::AssessAgainstSalt) {
             return Ok(json!(self.test(&context, &settings, scratch.path())?));
         }
 
+        // Assess the tree for each minion in the grains file, or else for this host alone.
         let minions = match &self.grains {
-            Some(path) => minions(path, &context.grains).map_err(|cause| MinionCliError {
-                line: format!("{}: {cause}", path.display()),
+            Some(path) => minions(path, &context.grains).map_err(|reason| MinionCliError {
+                line: format!("{}: {reason}", path.display()),
                 code: EXIT_USAGE,
             })?,
             None => Map::from_iter([(context.id.to_string(), json!(*context.grains))]),
@@ -111,6 +120,11 @@ impl TreeArgs {
         ))
     }
 
+    /// Runs the `*.test.yaml` files of the selected SLS names, or all of them if none is selected.
+    /// Returns the result of each test case.
+    ///
+    /// Fails if the tests would change a host in shadow mode, if the test files cannot be listed,
+    /// or if a throwaway root is needed but cannot be set up.
     fn test(
         &self,
         context: &Context,
@@ -123,9 +137,11 @@ impl TreeArgs {
             ));
         }
 
-        let reader = Engine::new(context.clone(), settings.clone(), scratch.into());
-        let files = reader.test_files(BASE).map_err(MinionCliError::other)?;
+        let engine = Engine::new(context.clone(), settings.clone(), scratch.into());
+        let files = engine.test_files(BASE).map_err(MinionCliError::other)?;
         let mut cases = Vec::new();
+
+        // An SLS that was selected by name but has no test file counts as a failed case.
         for sls in self.sls.iter().filter(|sls| !files.iter().any(|path| sls_of(path) == **sls)) {
             cases.push(case(
                 sls,
@@ -134,10 +150,12 @@ impl TreeArgs {
             ));
         }
 
+        // Run each selected file. With `TestThrowaway`, a test that needs a host gets a temporary
+        // overlay of the root file system.
         for path in
             files.iter().filter(|path| self.sls.is_empty() || self.sls.contains(&sls_of(path)))
         {
-            cases.extend(match reader.test_file(BASE, path) {
+            cases.extend(match engine.test_file(BASE, path) {
                 Err(error) => vec![case(path, "is a test", Err(error.to_string()))],
                 Ok(test) if self.task == Task::TestThrowaway && test.needs_host() => {
                     self.on_throwaway_root(&sls_of(path), scratch).map_err(|cause| {
@@ -159,9 +177,14 @@ impl TreeArgs {
         Ok(cases)
     }
 
-    /// Runs this program for one test, on an overlay of `/` that ends with it, as do all processes
-    /// that it starts.
+    /// Runs the tests of `sls` in a child process whose root is a temporary overlay of `/`, and
+    /// returns the test cases. The overlay and all processes that the tests start disappear when
+    /// the child exits.
+    ///
+    /// Fails if the child cannot be started or prints no results. In the second case the error
+    /// holds the child's standard error.
     fn on_throwaway_root(&self, sls: &str, scratch: &Path) -> std::io::Result<Vec<TestCase>> {
+        // In new namespaces, the script mounts the overlay and then runs this program inside it.
         let mut command = Command::new("unshare");
         command.args([
             "--mount",
@@ -182,6 +205,7 @@ impl TreeArgs {
             .args(["tree", "test-here"])
             .env("SALTERN_MINION_SHADOW", "false");
 
+        // Pass the roots and the configuration file on to the child.
         let config =
             Vec::from_iter(self.settings.config.as_ref().map(std::path::absolute).transpose()?);
         for (flag, paths) in [
@@ -193,23 +217,27 @@ impl TreeArgs {
         }
 
         let output = command.args(["--", sls]).stdin(Stdio::null()).output()?;
-        let said = String::from_utf8_lossy(&output.stderr).trim().replace('\n', "; ");
-        serde_json::from_slice(&output.stdout).map_err(|_| std::io::Error::other(said))
+        let stderr = String::from_utf8_lossy(&output.stderr).trim().replace('\n', "; ");
+        serde_json::from_slice(&output.stdout).map_err(|_| std::io::Error::other(stderr))
     }
 }
 
-/// The minions of a file, each with its grains laid over those of this machine.
-fn minions(path: &Path, own: &Map) -> Result<Map, String> {
+/// Reads a YAML file that maps minion ids to grains. Returns each minion's grains, merged over this
+/// machine's `host_grains`.
+///
+/// Fails if the file cannot be read, names no minion, or has an entry that is not a mapping.
+fn minions(path: &Path, host_grains: &Map) -> Result<Map, String> {
     let text = std::fs::read_to_string(path).map_err(|error| error.to_string())?;
-    let written = data::to_json(&data::load(&text, true).map_err(|error| error.to_string())?);
+    let document = data::to_json(&data::load(&text, true).map_err(|error| error.to_string())?);
 
-    let complete = |(id, grains): (&String, &Value)| {
+    let merge_grains = |(id, grains): (&String, &Value)| {
         let grains = grains
             .as_object()
             .ok_or_else(|| format!("'{id}' is no minion with a mapping of grains: remove it"))?;
         Ok((
             id.clone(),
-            own.clone()
+            host_grains
+                .clone()
                 .into_iter()
                 .chain(grains.clone())
                 .chain([("id".into(), json!(id))])
@@ -217,10 +245,10 @@ fn minions(path: &Path, own: &Map) -> Result<Map, String> {
         ))
     };
 
-    let written = written.as_object().filter(|minions| !minions.is_empty());
-    written
+    let document = document.as_object().filter(|minions| !minions.is_empty());
+    document
         .ok_or("it names no minion: write `ID: {GRAIN: VALUE}` for each")?
         .iter()
-        .map(complete)
+        .map(merge_grains)
         .collect()
 }

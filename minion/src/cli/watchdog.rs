@@ -1,8 +1,8 @@
-//! Notifies systemd while a minion runs: a status line, and watchdog pings.
+//! Sends systemd a status line and watchdog pings while the minion runs.
 //!
-//! **Invariants.** The sign of life goes out only after the agent's loop has answered a question: a
-//! loop that hangs gives none, whatever else the process still does. A minion without a master is
-//! alive, and starting it anew would not find one.
+//! A ping is sent only after the agent's main loop has responded to a probe. If the loop hangs, the
+//! pings stop, even though the rest of the process may still work. A minion without a master counts
+//! as alive, because restarting it would not help it to find one.
 
 use crate::agent::{AgentHandle, Status};
 use saltern_wire::session::KeyStatus;
@@ -10,31 +10,32 @@ use sd_notify::NotifyState;
 use std::convert::Infallible;
 use std::time::Duration;
 
-/// How often the status line is renewed when no watchdog is configured.
+/// The time between status updates if no watchdog is configured. A watchdog can only shorten it.
 const STATUS_EVERY: Duration = Duration::from_secs(10);
 
-/// Notifies systemd for as long as the agent runs; outside systemd it waits for ever.
+/// Sends systemd a watchdog ping and a status line periodically, as long as the agent responds.
+/// Never returns, and does nothing if the minion was not started by systemd.
 pub(super) async fn feed(agent: &AgentHandle) -> Infallible {
     if std::env::var_os("NOTIFY_SOCKET").is_none() {
         return std::future::pending().await;
     }
 
-    // Twice as often as it has to be: one late answer is not yet the end.
-    let every =
-        sd_notify::watchdog_enabled().map_or(STATUS_EVERY, |within| (within / 2).min(STATUS_EVERY));
+    // Ping twice as often as required, so that one late response does not trigger the watchdog.
+    let interval = sd_notify::watchdog_enabled()
+        .map_or(STATUS_EVERY, |timeout| (timeout / 2).min(STATUS_EVERY));
     loop {
         agent.pulse().await;
         let status = line(&agent.status());
-        // Systemd that hears nothing ends this process: there is nothing better to do about it
+        // If notifications do not arrive, systemd kills this process. Nothing better can be done
         // here.
         let _ = sd_notify::notify(&[NotifyState::Watchdog, NotifyState::Status(&status)]);
-        tokio::time::sleep(every).await;
+        tokio::time::sleep(interval).await;
     }
 }
 
-/// One line for `systemctl status`.
+/// Formats the minion's status as one line for `systemctl status`.
 fn line(status: &Status) -> String {
-    let place = match (&status.attached, status.standing) {
+    let connection = match (&status.attached, status.standing) {
         (None, _) => "looking for a master".to_owned(),
         (Some(master), Some(KeyStatus::Accepted { .. })) => {
             format!("works through {}", master.name)
@@ -44,5 +45,5 @@ fn line(status: &Status) -> String {
             master.name, status.fingerprint
         ),
     };
-    format!("{place}; {} jobs running, {} results to be sent", status.running, status.waiting)
+    format!("{connection}; {} jobs running, {} results to be sent", status.running, status.waiting)
 }

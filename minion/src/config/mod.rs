@@ -29,82 +29,92 @@ pub const SESSION_PORT_DEFAULT: u16 = 4506;
 /// A minion's settings.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Config {
-    /// The name it asks to be accepted under.
+    /// The id under which the minion requests to have its key accepted.
     pub id: MinionId,
-    /// Whether no id is configured, so that `id` is made of the host's name. One that the data
-    /// directory keeps goes before that.
+    /// Whether `id` was derived from the host name because no id is configured. In that case, an id
+    /// saved in the data directory has priority over `id`.
     pub id_is_hostname: bool,
-    /// Masters to start from; the directory adds the others.
+    /// The addresses of the masters to contact first. The minion learns the other masters from the
+    /// cluster's master list.
     pub masters: Vec<Address>,
-    /// The ports at which the minion reaches the masters' fan-outs, where they differ from the
-    /// masters' own.
+    /// The ports on which the minion reaches the masters' fan-outs (their PUB sockets), if they
+    /// differ from the ports that the masters announce.
     pub publish_port: publish_port::PublishPort,
-    /// SHA-256 of the cluster CA's public key; what every master has to prove.
+    /// The SHA-256 fingerprint of the cluster CA's public key. Every master must prove that this CA
+    /// certified it.
     pub ca_fingerprint: Option<Fingerprint>,
-    /// Where key, journal and outbox live.
+    /// The directory that holds the minion's key, job journal and outbox of unsent returns.
     pub data_dir: PathBuf,
-    /// What it reports to the mine by itself, in the order of the configuration.
+    /// The functions whose results the minion sends to the mine automatically, in the configured
+    /// order.
     pub mine_functions: Vec<MineFunction>,
-    /// How often it does so; `None` means only at start.
+    /// The time between two mine updates. With `None`, the mine is updated only at startup.
     pub mine_interval: Option<Duration>,
-    /// Grains set by the operator; they win over host facts.
+    /// The grains set by the operator. They override the grains detected on the host.
     pub grains: Map,
-    /// Its region, named as the masters name theirs; empty if not configured. Masters of its own
-    /// zone, then of its own region, come first.
+    /// The minion's region, using the same names as the masters, or empty if not configured. The
+    /// minion prefers masters in its own zone, and then masters in its own region.
     pub region: String,
-    /// The zone that it stands in, likewise.
+    /// The minion's zone, using the same names as the masters, or empty if not configured.
     pub zone: String,
-    /// Whether it keeps a second session with another master.
+    /// Whether the minion keeps a standby session with a second master, for fast failover.
     pub standby: bool,
-    /// How long after it attached the second session is opened, at most: minions that attach
-    /// together spread over the second half.
+    /// The longest delay between attaching to a master and opening the standby session. The actual
+    /// delay is random, between half of this and all of it, to spread out minions that attach
+    /// together.
     pub standby_delay_max: Duration,
-    /// How often the session is pinged.
+    /// The time between two pings to the master.
     pub ping_interval: Duration,
-    /// How long a ping may stay unanswered before the master counts as gone.
+    /// The time to wait for the reply to a ping before the master is considered offline.
     pub ping_timeout: Duration,
-    /// How long the fan-out may be silent before the master counts as gone, at most.
+    /// The longest silence on a master's fan-out (its PUB socket) before the master is considered
+    /// offline.
     pub keepalive_silence_max: Duration,
-    /// How long opening a session may take.
+    /// The time limit for opening a session with a master.
     pub dial_timeout: Duration,
-    /// The TCP congestion control algorithm of its connections.
+    /// The TCP congestion control algorithm for the minion's connections.
     pub tcp_congestion: Congestion,
-    /// Bytes of returns that may wait on disk before new jobs are refused.
+    /// The total size of unsent returns on disk, in bytes, above which the minion refuses new jobs.
     pub outbox_bytes_max: u64,
-    /// How long a return may wait before new jobs are refused.
+    /// The age of the oldest unsent return above which the minion refuses new jobs.
     pub outbox_age_max: Duration,
-    /// Jobs that may run at one time.
+    /// The maximum number of jobs that run at the same time.
     pub jobs_running_max: usize,
-    /// Bytes of one stream of a command's output that are kept.
+    /// The maximum number of bytes captured from a command's standard output, and from its standard
+    /// error.
     pub output_bytes_max: usize,
-    /// A level or a filter of tracing, e.g. `info` or `saltern_minion=debug`.
+    /// A log level or a `tracing` filter, such as `info` or `saltern_minion=debug`.
     pub log_level: String,
-    /// How a line of the log is written: `text`, or `json` for one object a line.
+    /// The log format: `text`, or `json` for one object per line.
     pub log_format: String,
-    /// Where states and pillar come from.
+    /// The settings for state runs, including the sources of state files and pillar.
     pub states: StateSettings,
-    /// How it enrols, and what it applies when it starts.
+    /// The settings for automatic key acceptance and for the states applied at startup.
     pub startup: startup::StartupSettings,
 }
 
 /// One entry of `mine_functions`.
 #[derive(Debug, Clone, PartialEq)]
 pub struct MineFunction {
-    /// The name under which others look it up.
+    /// The name under which other minions look up the result in the mine.
     pub name: String,
     /// The function that is called.
     pub function: String,
-    /// Its positional arguments.
+    /// The function's positional arguments.
     pub arguments: Vec<Value>,
-    /// Its keyword arguments.
+    /// The function's keyword arguments.
     pub keywords: Map,
-    /// Which minions may read the value (`allow_tgt`, `allow_tgt_type`); all if there is none.
+    /// The minions that may read the result (`allow_tgt`, `allow_tgt_type`). `None` allows all
+    /// minions.
     pub readers: Option<Target>,
 }
 
 impl MineFunction {
-    /// Takes what says who may read the value out of the keyword arguments: no function is called
-    /// with it.
+    /// Removes `allow_tgt` and `allow_tgt_type` from `keywords`, so that they are not passed to the
+    /// mine function. Returns the target that they describe, or `None` if `allow_tgt` is not set.
+    ///
+    /// Fails with a message for the operator if the target type is unknown or the target is
+    /// invalid.
     pub fn take_readers(keywords: &mut Map) -> Result<Option<Target>, String> {
         let kind = keywords.shift_remove(ALLOW_KIND);
         let Some(expression) =
@@ -113,9 +123,9 @@ impl MineFunction {
             return Ok(None);
         };
 
-        let kind = match kind.unwrap_or_default() {
-            Value::Null => TargetKind::Glob,
-            named => named.as_str().and_then(TargetKind::named).ok_or_else(|| {
+        let kind = match kind {
+            None | Some(Value::Null) => TargetKind::Glob,
+            Some(named) => named.as_str().and_then(TargetKind::named).ok_or_else(|| {
                 format!("{ALLOW_KIND} {named} is none of glob, pcre, list, grain, compound")
             })?,
         };
@@ -131,8 +141,8 @@ impl MineFunction {
 }
 
 impl Config {
-    /// All defaults for `id`, with no master. `saltern-minion run` needs at least masters and a
-    /// fingerprint besides.
+    /// Returns the default settings for the minion `id`. The caller must add masters and a CA
+    /// fingerprint before the minion can connect.
     pub fn new(id: MinionId) -> Self {
         Self {
             id,

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 /// The port of the fan-out, as seen from the minion's network.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub enum PublishPort {
-    /// The port that each master names in its grant.
+    /// The port that each master announces when it grants a session.
     #[default]
     Granted,
     /// One port for every master, as in Salt.
@@ -41,10 +41,11 @@ impl PublishPort {
         Ok(Self::PerAddress(ports))
     }
 
-    /// Returns the fan-out's address for a session that was opened at `session` and whose master
-    /// named `granted_port`.
+    /// Returns the address of a master's fan-out (its PUB socket). `session` is the address at
+    /// which the minion opened its session, and `granted_port` is the port that the master
+    /// announced.
     ///
-    /// The host is always the session's, because that one is known to be reachable.
+    /// The host is always taken from `session`, because that host is known to be reachable.
     pub fn fanout_address(&self, session: &Address, granted_port: u16) -> Address {
         let port = match self {
             Self::Granted => granted_port,

@@ -4,12 +4,14 @@ use super::keys::MinionKeys;
 use saltern_states::SaltSettings;
 use std::path::PathBuf;
 
-/// Builds the settings from `keys`. Fails with the name of an invalid key and the reason.
+/// Builds the settings for the bridge to stock Salt and for shadow mode from `keys`.
+///
+/// Fails with the name of an invalid key and the reason.
 pub(super) fn settings(keys: &MinionKeys) -> Result<SaltSettings, (&'static str, String)> {
-    let usual = saltern_bridge::Settings::default();
-    let at_least = |key, value: u64, least| {
-        if value < least {
-            Err((key, format!("{value} is too little for Python: give at least {least}")))
+    let defaults = saltern_bridge::Settings::default();
+    let at_least = |key, value: u64, minimum| {
+        if value < minimum {
+            Err((key, format!("{value} is too little for Python: give at least {minimum}")))
         } else {
             Ok(value)
         }
@@ -23,10 +25,14 @@ pub(super) fn settings(keys: &MinionKeys) -> Result<SaltSettings, (&'static str,
             python: keys.salt_python.as_ref().map(PathBuf::from),
             timeout_seconds: at_least(
                 "salt_bridge_timeout_seconds",
-                seconds.unwrap_or(usual.timeout_seconds),
+                seconds.unwrap_or(defaults.timeout_seconds),
                 1,
             )?,
-            memory_mib: at_least("salt_bridge_memory_mib", mib.unwrap_or(usual.memory_mib), 256)?,
+            memory_mib: at_least(
+                "salt_bridge_memory_mib",
+                mib.unwrap_or(defaults.memory_mib),
+                256,
+            )?,
         },
         shadow: keys.shadow.unwrap_or(false),
         config_dir: keys.salt_config_dir.clone(),

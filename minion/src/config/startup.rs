@@ -1,42 +1,48 @@
-//! How a new machine brings itself up: what gets its key accepted, and which states it asks for
-//! when it starts.
+//! The settings with which a new machine sets itself up without an operator: the credentials that
+//! get its key accepted, and the states that it applies at startup.
 
 use super::keys::{MinionKeys, OneOrMany};
 use saltern_wire::enrolment::{PROOFS_MAX, Secret};
 use saltern_wire::plan::Startup;
 
-/// Those settings.
+/// The settings for getting the minion's key accepted automatically and for applying states at
+/// startup.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct StartupSettings {
-    /// From `saltern enrolment token`.
+    /// A token from `saltern enrolment token`, which gets the minion's key accepted without an
+    /// operator.
     pub enrolment_token: Option<Secret>,
-    /// Grains whose values may get its key accepted.
+    /// The names of the grains whose values can get the minion's key accepted.
     pub autosign_grains: Vec<String>,
-    /// What it applies once its key is accepted, at every start.
+    /// The states that the minion applies at every start, once its key is accepted.
     pub states: Option<Startup>,
 }
 
 impl StartupSettings {
-    /// The error is a key and what is wrong with it.
+    /// Builds the startup settings from `keys`.
+    ///
+    /// Fails with the name of an invalid key and the reason.
     pub(super) fn of(keys: &MinionKeys) -> Result<Self, (&'static str, String)> {
         let list =
             |list: &Option<OneOrMany>| list.as_ref().map(OneOrMany::texts).unwrap_or_default();
         let autosign_grains = list(&keys.autosign_grains);
-        let names = list(&keys.sls_list);
+        let sls_names = list(&keys.sls_list);
         if autosign_grains.len() >= PROOFS_MAX {
             return Err(("autosign_grains", format!("name fewer than {PROOFS_MAX} grains")));
         }
 
-        let no_token = || {
+        let malformed_token = || {
             ("enrolment_token", "it is sle_ and 64 hexadecimal digits; copy it whole".to_owned())
         };
-        let token =
-            keys.enrolment_token.as_ref().map(|text| Secret::of_token(text).ok_or_else(no_token));
+        let token = keys
+            .enrolment_token
+            .as_ref()
+            .map(|text| Secret::of_token(text).ok_or_else(malformed_token));
 
         let states = match (keys.startup_states.as_deref().unwrap_or_default(), &keys.top_file) {
             ("", _) => None,
             ("highstate", _) => Some(Startup::Highstate),
-            ("sls", _) if !names.is_empty() => Some(Startup::Sls(names.join(","))),
+            ("sls", _) if !sls_names.is_empty() => Some(Startup::Sls(sls_names.join(","))),
             ("top", Some(file)) => Some(Startup::Top(file.clone())),
             (other, _) => {
                 return Err((

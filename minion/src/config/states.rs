@@ -1,4 +1,4 @@
-//! The settings of state runs, under Salt's keys.
+//! Builds the settings for state runs from configuration keys that have Salt's names.
 
 use super::keys::MinionKeys;
 use super::salt;
@@ -8,7 +8,9 @@ use serde::Deserialize;
 use serde_json::json;
 use std::path::PathBuf;
 
-/// Builds the settings from `keys`. Fails with the name of an invalid key and the reason.
+/// Builds the settings for state runs from `keys`.
+///
+/// Fails with the name of an invalid key and the reason.
 pub(super) fn settings(keys: &MinionKeys) -> Result<StateSettings, (&'static str, String)> {
     let local = match keys.file_client.as_deref() {
         None | Some("remote") => false,
@@ -22,6 +24,7 @@ pub(super) fn settings(keys: &MinionKeys) -> Result<StateSettings, (&'static str
         return Err(("state_root", format!("{root:?} is not an absolute path")));
     }
 
+    // These keys reach the state engine as Salt options, under their own names.
     let options = [
         ("master", json!(keys.master.as_ref().map(|master| master.texts()))),
         ("state_root", json!(keys.state_root)),
@@ -39,22 +42,26 @@ pub(super) fn settings(keys: &MinionKeys) -> Result<StateSettings, (&'static str
         ("pillar_raise_on_missing", json!(keys.pillar_raise_on_missing)),
     ];
 
+    // Keys that are not set are left out. The others override entries of `salt_options`.
     let options = options
         .into_iter()
         .filter(|(_, value)| !value.is_null())
         .map(|(key, value)| (key.into(), value));
     let options = keys.salt_options.clone().into_iter().flatten().chain(options).collect();
+
     let mut settings =
         StateSettings { local, options, salt: salt::settings(keys)?, ..StateSettings::default() };
     settings.cache_bytes_max = keys.file_cache_bytes_max.unwrap_or(settings.cache_bytes_max);
+
+    // Configured roots replace the default roots.
     let trees = [
         ("file_roots", &keys.file_roots, &mut settings.file_roots),
         ("pillar_roots", &keys.pillar_roots, &mut settings.pillar_roots),
     ];
 
-    for (key, written, roots) in trees {
-        if let Some(written) = written {
-            *roots = written
+    for (key, configured, roots) in trees {
+        if let Some(configured) = configured {
+            *roots = configured
                 .iter()
                 .map(environment)
                 .collect::<Result<_, _>>()
@@ -69,20 +76,24 @@ pub(super) fn settings(keys: &MinionKeys) -> Result<StateSettings, (&'static str
     Ok(settings)
 }
 
+/// Returns the paths that are configured for `key`, to which symbolic links may point. Fails if a
+/// path is relative.
 fn link_targets(
     key: &'static str,
-    written: Option<&[PathBuf]>,
+    configured: Option<&[PathBuf]>,
 ) -> Result<Vec<PathBuf>, (&'static str, String)> {
-    let targets = written.unwrap_or_default();
+    let targets = configured.unwrap_or_default();
     match targets.iter().find(|target| target.is_relative()) {
         Some(target) => Err((key, format!("{target:?} is not an absolute path"))),
         None => Ok(targets.to_vec()),
     }
 }
 
-fn environment((name, written): (&String, &Value)) -> Result<(String, Vec<PathBuf>), String> {
-    match Vec::<PathBuf>::deserialize(written) {
+/// Parses one entry of `file_roots` or `pillar_roots` into the environment's name and its
+/// directories. Fails unless the value is a list of absolute paths.
+fn environment((name, value): (&String, &Value)) -> Result<(String, Vec<PathBuf>), String> {
+    match Vec::<PathBuf>::deserialize(value) {
         Ok(dirs) if dirs.iter().all(|dir| dir.is_absolute()) => Ok((name.clone(), dirs)),
-        Ok(_) | Err(_) => Err(format!("{name}: {written} is not a list of absolute paths")),
+        Ok(_) | Err(_) => Err(format!("{name}: {value} is not a list of absolute paths")),
     }
 }

@@ -1,19 +1,25 @@
-//! What a minion does with a job that it is offered. Pure: no I/O, no clock; decisions come out as
-//! [`Action`]s.
+//! Decides what a minion does with a job that a master offers. The rules are pure: they do no I/O
+//! and read no clock. They return [`Action`]s, which the agent's loop performs.
+//!
+//! An offer must be for this minion, correctly signed and not expired. The next step depends on the
+//! job. A pure job (one without side effects, such as `test.ping`) needs no journal entry.
 //!
 //! ```text
-//!   offer ─ for me? ─ genuine? ─ in time? ─┬─ pure ──────────────▶ RunPure
-//!                                          ├─ known ─────────────▶ Accept again · Answer again · nothing
-//!                                          ├─ no room ───────────▶ Journal(Refused), Answer
-//!                                          ├─ batched ───────────▶ Journal(Claimed), Claim; see `slot`
-//!                                          └─ new ───────────────▶ Journal(Accepted), Start, Accept
+//!   offer ─┬─ pure ─────────▶ RunPure
+//!          ├─ seen before ──▶ Accept again, SendOutcome again, or nothing
+//!          ├─ no capacity ──▶ Journal(Refused), SendOutcome
+//!          ├─ batched ──────▶ Journal(Claimed), Claim; see `slot`
+//!          └─ new ──────────▶ Journal(Accepted), Start, Accept
 //! ```
 //!
-//! **Invariants.** A job starts only behind its own journal entry in the list of actions, and a jid
-//! that the ledger knows, or that is below its floor, never starts: any order of offers, through
-//! any master, before and after any restart, starts it once at most. The loop performs actions in
-//! order and stops a job's actions when its journal entry fails: the job is refused then, with the
-//! reason.
+//! A journalled job starts at most once, in any order of offers, through any master and across
+//! restarts. Two rules ensure this. First, the action that starts a job always follows the action
+//! that writes its journal entry. Second, a job never starts if the ledger (the journal's contents
+//! in memory) already has it, or if it is older than the ledger's floor, below which jobs have been
+//! forgotten.
+//!
+//! The agent's loop performs the actions in order. If a journal entry cannot be written, the loop
+//! skips the job's remaining actions, and the job is refused with the reason.
 
 mod slot;
 
@@ -28,90 +34,105 @@ use saltern_wire::testing::planted::{self, Planted};
 use saltern_wire::{JobId, LogicalTime, Value};
 use std::collections::{BTreeSet, VecDeque};
 
-/// Pure jobs that were answered in this life of the process and are not run again when they are
-/// offered once more. A master offers a job again within its TTL; at a thousand pings a second this
+/// The maximum number of finished pure jobs (jobs without side effects) whose ids are remembered in
+/// memory, so that a repeated offer does not run them again.
+///
+/// A master repeats an offer only within the job's TTL. At a thousand pings per second, this number
 /// covers the default TTL.
 const PURE_ANSWERED_MAX: usize = 65_536;
 
-/// Pure jobs that run at one time. What is beyond it is offered again by the master's next sweep.
+/// The maximum number of pure jobs (jobs without side effects) that run at the same time. Further
+/// offers are ignored, and the master repeats them later.
 const PURE_RUNNING_MAX: usize = 256;
 
-/// What is to be done, in order.
+/// A step that the agent's loop must perform for a job. The steps of a list are performed in order.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Action {
-    /// Put these on disk before anything behind them is done.
+    /// Writes these entries to the journal on disk, before any later action is performed.
     Journal(Vec<Entry>),
-    /// Start the job under a supervisor.
+    /// Starts the job in a supervisor process.
     Start(Box<Job>),
-    /// Have the agent carry the job out; it is in the journal.
+    /// Runs the job inside the agent itself. The job is already in the journal.
     Inside(Box<Job>),
-    /// Run the job in the process; it is in no journal.
+    /// Runs a job without side effects in this process, without a journal entry.
     RunPure(Box<Job>),
-    /// Tell the masters that the job was accepted.
+    /// Reports to the masters that the minion has accepted the job.
     Accept(JobId),
-    /// Ask the masters to confirm the slot of a batched job, until they answer.
+    /// Requests the masters to confirm this minion's slot in a batched job, and repeats the request
+    /// until they reply.
     Claim(JobId),
-    /// Write the outcome of a journalled job that does not start to the outbox.
+    /// Writes to the outbox the outcome of a job that is in the journal but will not start.
     Conclude(JobId, Box<Outcome>),
-    /// Send an outcome that is kept in memory only.
+    /// Sends the masters an outcome that is held only in memory, not in the outbox.
     Answer(JobId, Box<Outcome>),
-    /// The job is not obeyed; the agent reports why.
+    /// Ignores the offer, and the agent reports the reason. The job id is `None` if the offer could
+    /// not be decoded.
     Ignore(Option<JobId>, Ignored),
 }
 
-/// Why an offer led to nothing.
+/// The reason why the minion ignored the offer of a job.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Ignored {
-    /// It is not genuine.
+    /// The job is malformed or is not signed by a trusted master.
     #[error(transparent)]
     Refused(#[from] JobRefusal),
     /// This minion's key is not accepted.
     #[error("this minion's key is not accepted")]
     NotAccepted,
-    /// It is for other minions.
+    /// The job targets only other minions.
     #[error("it is for other minions")]
     ForOthers,
-    /// Its time to be accepted is over.
+    /// The deadline for accepting the job has passed.
     #[error("its time to be accepted is over")]
     Expired,
-    /// It was offered before.
+    /// The job was offered to this minion before.
     #[error("it was offered before")]
     Known,
-    /// It is too old to tell whether it ran.
+    /// The job is older than the journal's records, so the minion cannot tell whether it already
+    /// ran.
     #[error("it is too old to tell whether it ran here before")]
     TooOld,
-    /// The journal is damaged, and from when on it is whole again is not known yet.
+    /// The journal was damaged. No keepalive has provided the cluster time since, so the minion
+    /// cannot yet tell new jobs from jobs that may have run.
     #[error("the journal was damaged, and no keepalive has said what time it is")]
     JournalLost,
-    /// Too many pure jobs run.
+    /// Too many pure jobs (jobs without side effects) are running. The field is their number.
     #[error("{0} jobs run at this moment; it will be offered again")]
     Busy(usize),
 }
 
-/// What the shell knows and the rules ask for.
+/// The minion's capacity for another job, which the agent determines and passes in with each offer.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Room {
-    /// Why no job may be taken now, if so.
+    /// The reason why the minion must refuse new jobs now, such as a full outbox. `None` if it can
+    /// take them.
     pub refuse: Option<String>,
 }
 
-/// The state of the decisions.
+/// The pure state machine that decides whether a minion runs, refuses or ignores each offered job.
 #[derive(Debug, Clone)]
 pub struct Rules {
-    /// Whom to obey.
+    /// The masters whose signatures on jobs the minion trusts.
     pub trust: Trust,
-    /// What the bridge and shadow mode let it take.
+    /// The settings of the Salt bridge and of shadow mode, which affect the jobs that the minion
+    /// takes.
     pub salt: SaltSettings,
+    /// The minion's number in the cluster, or `None` while its key is not accepted.
     ordinal: Option<Ordinal>,
+    /// The contents of the job journal.
     ledger: Ledger,
+    /// The ids of the running pure jobs, which have no side effects and are not journalled.
     pure_running: BTreeSet<JobId>,
+    /// The ids of recently finished pure jobs, which are not run again.
     pure_answered: BTreeSet<JobId>,
+    /// The ids in `pure_answered`, oldest first, for evicting them.
     pure_order: VecDeque<JobId>,
+    /// The latest cluster time received in a keepalive.
     time: LogicalTime,
 }
 
 impl Rules {
-    /// Starts from what the journal holds.
+    /// Creates the rules from `ledger`, the contents of the job journal at startup.
     pub fn new(trust: Trust, ledger: Ledger) -> Self {
         Self {
             trust,
@@ -125,23 +146,27 @@ impl Rules {
         }
     }
 
-    /// What the journal holds.
+    /// Returns the contents of the job journal.
     pub fn ledger(&self) -> &Ledger {
         &self.ledger
     }
 
-    /// The newest time of the truth that was heard of.
+    /// Returns the latest cluster time that the minion has received in a keepalive.
     pub fn time(&self) -> LogicalTime {
         self.time
     }
 
-    /// The minion's number; `None` while its key is not accepted.
+    /// Sets the minion's ordinal, the number by which jobs target it. `None` means that its key is
+    /// not accepted.
     pub fn handle_ordinal(&mut self, ordinal: Option<Ordinal>) {
         self.ordinal = ordinal;
     }
 
-    /// The truth's time, from a genuine keepalive. Says from when on a damaged journal is whole
-    /// again, and forgets what no master can offer any more.
+    /// Records the cluster time from a verified keepalive, and forgets jobs that no master can
+    /// offer any more.
+    ///
+    /// If the journal was damaged, this instead returns a journal entry that makes it usable again.
+    /// Jobs that were opened before this time will never start.
     pub fn handle_time(&mut self, time: LogicalTime) -> Vec<Action> {
         self.time = self.time.max(time);
         if self.ledger.is_lost() {
@@ -154,8 +179,10 @@ impl Rules {
         Vec::new()
     }
 
-    /// A job that a master offers, directly or by its fan-out.
-    pub fn handle_offer(&mut self, offer: &Offer, room: &Room) -> Vec<Action> {
+    /// Decides what to do with a job that a master offers, either in the session or by broadcast.
+    /// Returns the actions to perform, in order.
+    pub fn handle_offer(&mut self, offer: &Offer, capacity: &Room) -> Vec<Action> {
+        // Decode the job without verifying its signature yet.
         let peeked = match offer.job.peek() {
             Ok(job) => job,
             Err(error) => {
@@ -169,8 +196,8 @@ impl Rules {
             return vec![Action::Ignore(Some(jid), Ignored::NotAccepted)];
         };
 
-        // A wide fan-out carries jobs for others: they are not worth a signature check. Nothing is
-        // done with them.
+        // Broadcasts also carry jobs for other minions. These are ignored before the costly
+        // signature check, which is safe because nothing is done with them.
         if !peeked.is_for(ordinal) {
             return vec![Action::Ignore(Some(jid), Ignored::ForOthers)];
         }
@@ -178,36 +205,39 @@ impl Rules {
         match self.trust.check_job(&offer.job, &peeked) {
             Err(refusal) => vec![Action::Ignore(Some(jid), refusal.into())],
             Ok(_) if offer.remaining_ms == 0 => vec![Action::Ignore(Some(jid), Ignored::Expired)],
-            Ok(job) => self.decide(job.into_inner(), room),
+            Ok(job) => self.decide(job.into_inner(), capacity),
         }
     }
 
-    /// A genuine job for this minion, in time.
-    fn decide(&mut self, job: Job, room: &Room) -> Vec<Action> {
+    /// Decides what to do with an offered job that is verified, targets this minion and has not
+    /// expired.
+    fn decide(&mut self, job: Job, capacity: &Room) -> Vec<Action> {
         let jid = job.jid;
 
-        // A job that is claimed or started is never refused: in a batch the masters would ignore
-        // the refusal, and keep the slot.
+        // A job that is already claimed or started is never refused. In a batch, the masters would
+        // ignore the refusal and keep the slot occupied.
         let is_taken = self.ledger.get(jid).is_some_and(Known::is_open);
         if !is_taken && let Some(reason) = unjudged_call(&job) {
             return vec![Action::Answer(jid, Box::new(refused(reason)))];
         }
 
-        let entry = catalog::find(&job.function);
+        let catalog_entry = catalog::find(&job.function);
 
-        // A function that does not exist has no effect either: its answer needs no journal.
-        let is_bridged =
+        // An unknown function just fails, without side effects, so it counts as pure. That does not
+        // hold if the Salt bridge runs it, or if the job is already in the journal.
+        let may_have_effects =
             policy::is_bridged(&self.salt, &job.function) || self.ledger.get(jid).is_some();
 
         // A pure function in a batch is journalled too. If it ran again after a crash, the first
         // run's return could free its slot.
-        if !job.batched && entry.map_or(!is_bridged, |entry| entry.has(Flag::Pure)) {
+        if !job.batched && catalog_entry.map_or(!may_have_effects, |entry| entry.has(Flag::Pure)) {
             return self.decide_pure(job);
         }
 
+        // Never start a job that the journal has, or that it may have lost or forgotten.
         match self.ledger.get(jid) {
-            // The master has not heard of the acceptance, or has not applied it yet: saying it
-            // twice is harmless.
+            // The master has not received or not yet applied the acceptance. Repeating it is
+            // harmless.
             Some(Known::Accepted { .. }) => return vec![Action::Accept(jid)],
             Some(Known::Refused { reason, .. }) => {
                 return vec![Action::Answer(jid, Box::new(refused(reason)))];
@@ -224,11 +254,14 @@ impl Rules {
             None => {}
         }
 
+        // The job is new. Refuse it if the minion has no capacity or if shadow mode forbids it.
         let opened = job.opened;
         let expires = job.expires();
-        if let Some(reason) =
-            &room.refuse.clone().or_else(|| policy::shadow_refusal(&self.salt, &job.invocation()))
-        {
+        let refusal = capacity
+            .refuse
+            .clone()
+            .or_else(|| policy::shadow_refusal(&self.salt, &job.invocation()));
+        if let Some(reason) = &refusal {
             let entry = Entry::Refused { jid, expires, reason: reason.clone() };
             self.ledger.apply(&entry);
             return vec![
@@ -237,6 +270,7 @@ impl Rules {
             ];
         }
 
+        // A batched job starts only after the masters have confirmed its slot.
         if job.batched && !planted::is(Planted::StartBeforeSlotConfirmed) {
             let entry = Entry::Claimed { jid, opened, expires, function: job.function };
             self.ledger.apply(&entry);
@@ -248,6 +282,8 @@ impl Rules {
         vec![Action::Journal(vec![entry]), start(job), Action::Accept(jid)]
     }
 
+    /// Runs a job without side effects, unless it was seen before or too many such jobs are
+    /// running.
     fn decide_pure(&mut self, job: Job) -> Vec<Action> {
         let jid = job.jid;
         if self.pure_answered.contains(&jid) || self.pure_running.contains(&jid) {
@@ -261,7 +297,8 @@ impl Rules {
         vec![Action::RunPure(Box::new(job))]
     }
 
-    /// A pure job has its outcome.
+    /// Records that the pure (side-effect-free) job `jid` has finished, so that a repeated offer
+    /// does not run it again.
     pub fn handle_pure_done(&mut self, jid: JobId) {
         self.pure_running.remove(&jid);
         if self.pure_answered.insert(jid) {
@@ -275,16 +312,20 @@ impl Rules {
         }
     }
 
-    /// The journal entries of an offer did not reach the disk, because of `cause`: the job is not
-    /// started, and the operator is told. That it was refused is written with the next write that
-    /// succeeds. A crash before it forgets the refusal: if that is still on its way when the job is
-    /// offered again, the job runs, and its result takes the refusal's place.
+    /// Handles a failure to write `entries` to the journal. `cause` is the error message.
+    ///
+    /// The jobs of these entries are not started. Returns actions that send the masters a refusal
+    /// with the reason, or that claim a batch slot again if its confirmation could not be written.
+    ///
+    /// A refusal is saved by the next journal write that succeeds, so a crash before then forgets
+    /// it. If the job is then offered again while the refusal is still in transit, the job runs,
+    /// and its result replaces the refusal.
     pub fn handle_unwritable(&mut self, entries: &[Entry], cause: &str) -> Vec<Action> {
         let mut actions = Vec::new();
         for entry in entries {
             let (jid, expires, reason) = match entry {
-                // An answer that is only in memory could free the slot after a restarted agent has
-                // started the job. So the minion keeps the slot and tries again.
+                // A refusal that is held only in memory could free the slot after a restarted agent
+                // has started the job. So the minion keeps the slot and claims it again.
                 Entry::Confirmed { jid } => {
                     self.ledger.retract_confirmation(*jid);
                     actions.push(Action::Claim(*jid));
@@ -297,6 +338,7 @@ impl Rules {
                 Entry::Settled { .. } | Entry::Floor { .. } | Entry::Lost => continue,
             };
 
+            // Replace the job's unwritten record with a refusal.
             self.ledger.retract(jid);
             actions.push(Action::Answer(jid, Box::new(refused(&reason))));
             self.ledger.apply(&Entry::Refused { jid, expires, reason });
@@ -305,16 +347,23 @@ impl Rules {
         actions
     }
 
-    /// These outcomes are committed: the entries to journal before they leave the disk.
+    /// Marks the jobs `jids` as settled, because the cluster has committed their outcomes.
+    ///
+    /// Returns the entries that must be written to the journal before the outcomes are deleted from
+    /// the outbox.
     pub fn handle_settled(&mut self, jids: &[JobId]) -> Vec<Entry> {
         let open = |jid: &&JobId| self.ledger.get(**jid).is_some_and(Known::is_open);
         let entries: Vec<Entry> =
             jids.iter().filter(open).map(|jid| Entry::Settled { jid: *jid }).collect();
-        entries.iter().for_each(|entry| self.ledger.apply(entry));
+
+        for entry in &entries {
+            self.ledger.apply(entry);
+        }
         entries
     }
 
-    /// Marks the journal as incomplete: nothing starts before a keepalive says what time it is.
+    /// Marks the journal as damaged and returns the entry that records this. No journalled job
+    /// starts until the next keepalive provides the cluster time.
     pub fn handle_journal_lost(&mut self) -> Vec<Entry> {
         self.ledger.apply(&Entry::Lost);
         vec![Entry::Lost]
@@ -323,19 +372,19 @@ impl Rules {
 
 /// Returns the action that starts a journalled job.
 fn start(job: Job) -> Action {
-    let inside = catalog::runner_of(&job.function) == Some(Runner::Agent);
-    if inside { Action::Inside(Box::new(job)) } else { Action::Start(Box::new(job)) }
+    let runs_in_agent = catalog::runner_of(&job.function) == Some(Runner::Agent);
+    if runs_in_agent { Action::Inside(Box::new(job)) } else { Action::Start(Box::new(job)) }
 }
 
-/// Returns why `job` must not run if its arguments name a call that the masters did not check
-/// permissions for.
+/// Returns a reason to refuse `job` if the function calls nested in its arguments differ from those
+/// for which the masters checked permissions. Returns `None` if they match.
 fn unjudged_call(job: &Job) -> Option<&'static str> {
     let reason = "its arguments name a call that the masters did not judge; \
                   run the same version on both sides";
     (job.invocation().nested() != job.nested).then_some(reason)
 }
 
-/// The outcome of a job that was not taken.
+/// Builds the outcome of a job that the minion refused for `reason`.
 pub fn refused(reason: &str) -> Outcome {
     Outcome {
         kind: OutcomeKind::Refused,
@@ -346,7 +395,7 @@ pub fn refused(reason: &str) -> Outcome {
     }
 }
 
-/// The outcome of a job that a crash took.
+/// Builds the outcome of a job that was accepted but lost in a crash before it had a result.
 pub fn interrupted(function: &str) -> Outcome {
     let text = format!(
         "{function} was accepted and a crash took it before it had a result. It was not run again; \

@@ -1,4 +1,5 @@
-//! What a minion does when the masters answer its claim of a slot in a batch (P17).
+//! Decides what a minion does when the masters reply to its claim of a slot in a batch (P17). A
+//! slot is the minion's permission to run a batched job.
 //!
 //! ```text
 //!   offer ─▶ Journal(Claimed), Claim ─┬─ confirmed ─▶ Journal(Confirmed), Start
@@ -6,9 +7,10 @@
 //!                                     └─ denied ────▶ Journal(Settled)
 //! ```
 //!
-//! The claim is on disk before it is sent, because the masters keep a confirmed slot until they
-//! have a return. An agent that restarts finds the claim in its journal and asks again. The
-//! confirmation is on disk before the job starts, so the job starts at most once.
+//! The claim is written to the journal before it is sent, because the masters keep a confirmed slot
+//! occupied until they have a return. An agent that restarts finds the claim in its journal and
+//! sends it again. The confirmation is written before the job starts, so the job starts at most
+//! once.
 
 use super::{Action, Rules, start, unjudged_call};
 use crate::ledger::{Entry, Known};
@@ -49,7 +51,8 @@ impl Rules {
         vec![Action::Journal(vec![entry]), action]
     }
 
-    /// Verifies the job in a confirmation, or returns why it must not start.
+    /// Verifies the signed job in a slot confirmation and returns it. Fails with the reason why the
+    /// job must not start.
     ///
     /// The checks of the offer are repeated because the agent may have restarted since, with
     /// another version or configuration.
@@ -80,8 +83,8 @@ impl Rules {
     }
 }
 
-/// Builds the outcome of a job that holds a slot and does not start. It is a failure, because a
-/// refusal frees no confirmed slot.
+/// Builds the outcome of a batched job that holds a slot but will not start. The outcome is a
+/// failure rather than a refusal, because a refusal does not free a confirmed slot.
 fn not_started(reason: &str) -> Outcome {
     let value = Value::String(format!("The job was not started: {reason}"));
     Outcome { kind: OutcomeKind::Finished, success: false, retcode: 1, value, duration_ms: 0 }
@@ -110,6 +113,7 @@ mod tests {
         rules
     }
 
+    /// Returns new rules that are rebuilt from the journal of `before`, as after a restart.
     fn restarted(before: &Rules) -> Rules {
         let mut ledger = Ledger::default();
         before.ledger().entries().iter().for_each(|entry| ledger.apply(entry));

@@ -1,4 +1,4 @@
-//! Tests about the rules, and the property that matters most: nothing starts twice.
+//! Tests of the rules for offered jobs, including the most important property: no job starts twice.
 
 use super::*;
 use crate::testing::{ORDINAL, ca, job, master, master_list, offer, time};
@@ -11,10 +11,13 @@ use saltern_wire::{ClusterId, MasterId};
 fn rules() -> Rules {
     crate::testing::rules(Ledger::default())
 }
+
+/// Counts the actions that start a journalled job.
 fn starts(actions: &[Action]) -> usize {
     actions.iter().filter(|action| matches!(action, Action::Start(_) | Action::Inside(_))).count()
 }
 
+/// Returns the reason if the only action is to ignore the offer.
 fn ignored(actions: &[Action]) -> Option<&Ignored> {
     match actions {
         [Action::Ignore(_, reason)] => Some(reason),
@@ -39,15 +42,18 @@ fn a_job_is_journalled_before_it_starts_and_told_after() {
 
 #[test]
 fn a_call_that_the_job_does_not_name_is_not_made() {
-    let hidden = Job { arguments: vec!["cmd.run".into(), "id".into()], ..job(1, "mine.send") };
-    let actions = rules().handle_offer(&offer(&hidden, &master(1)), &Room::default());
+    let undeclared = Job { arguments: vec!["cmd.run".into(), "id".into()], ..job(1, "mine.send") };
+    let actions = rules().handle_offer(&offer(&undeclared, &master(1)), &Room::default());
     assert!(
-        matches!(&actions[..], [Action::Answer(_, outcome)] if outcome.kind == OutcomeKind::Refused),
+        matches!(
+            &actions[..],
+            [Action::Answer(_, outcome)] if outcome.kind == OutcomeKind::Refused
+        ),
         "{actions:?}"
     );
 
-    let named = Job { nested: hidden.invocation().nested(), ..hidden };
-    assert_eq!(starts(&rules().handle_offer(&offer(&named, &master(1)), &Room::default())), 1);
+    let declared = Job { nested: undeclared.invocation().nested(), ..undeclared };
+    assert_eq!(starts(&rules().handle_offer(&offer(&declared, &master(1)), &Room::default())), 1);
 }
 
 #[test]
@@ -65,17 +71,18 @@ fn a_pure_job_runs_without_a_journal_and_once_per_life() {
 fn only_genuine_jobs_for_this_minion_run() {
     let mut other_cluster = job(1, "cmd.run");
     other_cluster.cluster = ClusterId::from_bytes([8; 16]);
-    let mut fenced = job(2, "cmd.run");
-    fenced.generation = 2;
-    let mut stranger = job(3, "cmd.run");
-    stranger.master = MasterId(9);
+    let mut wrong_generation = job(2, "cmd.run");
+    wrong_generation.generation = 2;
+    let mut unknown_master = job(3, "cmd.run");
+    unknown_master.master = MasterId(9);
     let mut pure_and_forged = job(4, "test.ping");
     pure_and_forged.master = MasterId(2);
 
+    // Jobs with a wrong cluster, generation or signer are rejected and leave no journal entry.
     for (job, signer) in [
         (&other_cluster, master(1)),
-        (&fenced, master(1)),
-        (&stranger, master(9)),
+        (&wrong_generation, master(1)),
+        (&unknown_master, master(9)),
         (&pure_and_forged, master(1)),
         (&job(5, "cmd.run"), Identity::from_seed([99; 32])),
     ] {
@@ -85,14 +92,16 @@ fn only_genuine_jobs_for_this_minion_run() {
         assert!(rules.ledger().is_empty());
     }
 
-    let mut elsewhere = job(6, "cmd.run");
-    elsewhere.targets = RoaringBitmap::from_iter([6]);
-    let actions = rules().handle_offer(&offer(&elsewhere, &master(1)), &Room::default());
+    // A correctly signed job is ignored if it targets another minion, if it has expired, or if this
+    // minion's key is not accepted.
+    let mut for_other_minion = job(6, "cmd.run");
+    for_other_minion.targets = RoaringBitmap::from_iter([6]);
+    let actions = rules().handle_offer(&offer(&for_other_minion, &master(1)), &Room::default());
     assert_eq!(ignored(&actions), Some(&Ignored::ForOthers));
 
-    let mut late = offer(&job(7, "cmd.run"), &master(1));
-    late.remaining_ms = 0;
-    assert_eq!(ignored(&rules().handle_offer(&late, &Room::default())), Some(&Ignored::Expired));
+    let mut expired = offer(&job(7, "cmd.run"), &master(1));
+    expired.remaining_ms = 0;
+    assert_eq!(ignored(&rules().handle_offer(&expired, &Room::default())), Some(&Ignored::Expired));
 
     let mut unaccepted = rules();
     unaccepted.handle_ordinal(None);
@@ -131,9 +140,12 @@ fn a_restored_cluster_is_followed_and_the_former_one_is_left_for_good() {
         let listed = signed.verify(&ca().public_key()).expect("genuine").into_inner();
         Signed::new(&MasterList { cluster: successor, succeeds, ..listed }, &ca())
     };
+
+    // A new cluster is rejected unless it names the old one as its predecessor and has a higher
+    // generation.
     let former = rules.trust.master_list().expect("there is one").cluster;
-    for stranger in [restored(4, vec![]), restored(3, vec![former])] {
-        assert!(rules.trust.handle_master_list(ca().public_key(), &stranger).is_err());
+    for invalid_list in [restored(4, vec![]), restored(3, vec![former])] {
+        assert!(rules.trust.handle_master_list(ca().public_key(), &invalid_list).is_err());
     }
 
     rules
@@ -143,10 +155,11 @@ fn a_restored_cluster_is_followed_and_the_former_one_is_left_for_good() {
         .expect("it is followed");
     assert_eq!(rules.trust.expectation().cluster, Some(successor));
 
+    // The jobs and master lists of the old cluster are now rejected.
     let actions = rules.handle_offer(&offer(&job(1, "cmd.run"), &master(1)), &Room::default());
     assert_eq!(ignored(&actions), Some(&Ignored::Refused(JobRefusal::Signer(MasterId(1)))));
-    let back = rules.trust.handle_master_list(ca().public_key(), &master_list(99, 9, &[1, 2]));
-    assert!(back.is_err(), "a minion never goes back: {back:?}");
+    let rollback = rules.trust.handle_master_list(ca().public_key(), &master_list(99, 9, &[1, 2]));
+    assert!(rollback.is_err(), "a minion never goes back: {rollback:?}");
 }
 
 #[test]
@@ -203,15 +216,20 @@ fn a_lost_journal_runs_nothing_older_than_the_next_keepalive() {
     );
 }
 
-/// What may happen to a minion.
+/// An event in the life of a minion, for the property test. Jobs are identified by a small number.
 #[derive(Debug, Clone)]
 enum Happening {
+    /// An offer of a job. The flag selects the second master instead of the first.
     Offer(u64, bool),
+    /// An offer of a job while the minion has no capacity.
     OfferWhenFull(u64),
-    /// The journal cannot be written; whether the bytes reached the disk all the same.
+    /// An offer of a job whose journal write fails. The flag is whether the bytes reach the disk
+    /// anyway.
     OfferUnwritable(u64, bool),
+    /// The cluster commits the outcome of a job.
     Settle(u64),
     Restart,
+    /// A keepalive with this cluster time, in seconds.
     Time(u64),
 }
 
@@ -219,7 +237,8 @@ fn happening() -> impl Strategy<Value = Happening> {
     prop_oneof![
         5 => (0..6u64, any::<bool>()).prop_map(|(number, second)| Happening::Offer(number, second)),
         1 => (0..6u64).prop_map(Happening::OfferWhenFull),
-        2 => (0..6u64, any::<bool>()).prop_map(|(number, kept)| Happening::OfferUnwritable(number, kept)),
+        2 => (0..6u64, any::<bool>())
+            .prop_map(|(number, on_disk)| Happening::OfferUnwritable(number, on_disk)),
         2 => (0..6u64).prop_map(Happening::Settle),
         2 => Just(Happening::Restart),
         2 => (0..400_000u64).prop_map(Happening::Time),
@@ -229,18 +248,19 @@ fn happening() -> impl Strategy<Value = Happening> {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 128, ..ProptestConfig::default() })]
 
-    /// Offers of the same jobs through two masters, in any order, with crashes, commits and
-    /// forgetting in between.
+    /// Checks that no job starts twice when two masters offer the same jobs in any order, mixed
+    /// with restarts, failed writes, commits and the expiry of journal entries.
     #[test]
-    fn no_job_starts_twice(happenings in prop::collection::vec(happening(), 1..60)) {
+    fn no_job_starts_twice(events in prop::collection::vec(happening(), 1..60)) {
         let mut rules = rules();
         let mut disk: Vec<Entry> = Vec::new();
         let mut started = [0u32; 6];
-        for happening in happenings {
-            let actions = match happening {
-                Happening::Offer(number, second) => {
+
+        for event in events {
+            let actions = match event {
+                Happening::Offer(number, from_second_master) => {
                     let mut job = job(number, "cmd.run");
-                    let id = if second { 2 } else { 1 };
+                    let id = if from_second_master { 2 } else { 1 };
                     job.master = MasterId(id);
                     rules.handle_offer(&offer(&job, &master(id)), &Room::default())
                 }
@@ -248,25 +268,27 @@ proptest! {
                     let full = Room { refuse: Some("full".into()) };
                     rules.handle_offer(&offer(&job(number, "cmd.run"), &master(1)), &full)
                 }
-                Happening::OfferUnwritable(number, kept) => {
-                    let actions = rules.handle_offer(&offer(&job(number, "cmd.run"), &master(1)), &Room::default());
+                Happening::OfferUnwritable(number, on_disk) => {
+                    let offer = offer(&job(number, "cmd.run"), &master(1));
+                    let actions = rules.handle_offer(&offer, &Room::default());
                     match &actions[..] {
                         [Action::Journal(entries), ..] => {
                             let answers = rules.handle_unwritable(entries, "full");
                             let entries = entries.clone();
                             // The next write that succeeds writes the whole ledger.
-                            disk = if kept { [disk, entries].concat() } else { disk };
+                            disk = if on_disk { [disk, entries].concat() } else { disk };
                             prop_assert_eq!(starts(&answers), 0);
                             answers
                         }
                         _ => actions,
                     }
                 }
-                Happening::Settle(number) => vec![Action::Journal(rules.handle_settled(&[job(number, "").jid]))],
+                Happening::Settle(number) => {
+                    vec![Action::Journal(rules.handle_settled(&[job(number, "").jid]))]
+                }
                 Happening::Time(seconds) => {
                     let actions = rules.handle_time(time(seconds));
-                    // What was forgotten is forgotten on disk as well when the journal is written
-                    // anew.
+                    // Rewriting the journal also removes the forgotten jobs from the disk.
                     disk = rules.ledger().entries();
                     actions
                 }
@@ -278,18 +300,24 @@ proptest! {
                     Vec::new()
                 }
             };
+
+            // Perform the actions: write the journal entries and count the starts of each job.
             for action in actions {
                 match action {
                     Action::Journal(entries) => disk.extend(entries),
                     Action::Start(job) => {
-                        let number = (0..6).find(|number| JobId::mint(time(*number), 1) == job.jid).expect("ours");
+                        let number = (0..6)
+                            .find(|number| JobId::mint(time(*number), 1) == job.jid)
+                            .expect("ours");
                         started[usize::try_from(number).expect("small")] += 1;
                     }
-                    Action::Inside(_) | Action::RunPure(_) | Action::Accept(_) | Action::Answer(..) | Action::Ignore(..) => {}
+                    Action::Inside(_) | Action::RunPure(_) | Action::Accept(_) => {}
+                    Action::Answer(..) | Action::Ignore(..) => {}
                     Action::Claim(_) | Action::Conclude(..) => {}
                 }
             }
         }
+
         prop_assert!(started.iter().all(|times| *times <= 1), "{started:?}");
     }
 }

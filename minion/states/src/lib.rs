@@ -1,9 +1,9 @@
-//! Runs states on a minion, by joining the state engine (`saltern_sls`) to Salt's modules
+//! Runs states on a minion. This crate connects the state engine (`saltern_sls`) to Salt's modules
 //! (`saltern_modules`).
 //!
 //! ```text
 //!   run        runs one call: renders, checks and applies states, or makes a plan
-//!   assess     reports what would become of a Salt tree, without running it
+//!   assess     reports how a Salt tree would behave under Saltern, without running it
 //!   files      reads the masters' state tree, and caches it on disk
 //!   masters    lets a running function send requests to the masters through the agent
 //!   policy     decides which calls the bridge and shadow mode allow

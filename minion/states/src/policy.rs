@@ -1,15 +1,23 @@
-//! Which calls the bridge and shadow mode let a minion take, as a job or from its command line.
+//! Decides which calls go to the bridge, and which calls shadow mode allows.
+//!
+//! The bridge passes functions that are not built in to stock Salt. In shadow mode, a stock
+//! salt-minion manages the host and this minion must not change it. Both rules apply to jobs and to
+//! calls from the command line.
 
 use crate::settings::SaltSettings;
 use saltern_modules::{Args, Invocation};
 use saltern_sls::Renderer;
 use saltern_wire::catalog::{self, Flag};
 
-/// Modules whose other functions in Salt run any state or function, or show the pillar, which a
-/// grant such as `state.*` is not meant to allow.
+/// The modules whose functions are never passed to stock Salt. In Salt, these modules have further
+/// functions that can run any state or function, or reveal the pillar. A permission such as
+/// `state.*` is not meant to allow that.
 const CLOSED_MODULES: [&str; 6] = ["state", "pillar", "config", "cp", "test", "__filter__"];
 
-/// Whether a call of `function` goes to the bridge.
+/// Returns whether a call of `function` is passed to stock Salt through the bridge.
+///
+/// The bridge must be enabled. The function must not be built in, must not need Salt's daemons, and
+/// must not belong to a sensitive module such as `state` or `pillar`.
 pub fn is_bridged(settings: &SaltSettings, function: &str) -> bool {
     settings.bridge
         && catalog::find(function).is_none()
@@ -18,7 +26,8 @@ pub fn is_bridged(settings: &SaltSettings, function: &str) -> bool {
         && function.split_once('.').is_some_and(|(module, _)| !CLOSED_MODULES.contains(&module))
 }
 
-/// Why shadow mode forbids a call.
+/// Returns the error message if shadow mode, which forbids changes to the host, rejects `call`.
+/// Returns `None` if the call may run.
 pub fn shadow_refusal(settings: &SaltSettings, call: &Invocation) -> Option<String> {
     (settings.shadow && !is_allowed_in_shadow(call)).then(|| {
         format!(

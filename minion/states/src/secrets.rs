@@ -1,13 +1,14 @@
-//! The secrets that this minion has been given, kept so that no outcome shows one.
+//! Remembers the secrets that this minion has received, so that they can be masked in every job
+//! result.
 //!
-//! A run alone does not know enough: the diff of a changed password holds the former one, and
-//! `cmd.run` may print a file that a run wrote last year. So the texts to hide stay in the data
-//! directory, sealed under a key of the minion's identity.
+//! The secrets of the current run are not enough. The diff of a changed password contains the old
+//! password, and `cmd.run` may print a file that a run wrote last year. The strings to mask are
+//! therefore stored in the data directory, encrypted with a key derived from the minion's identity.
 //!
-//! **Invariants.** A secret, and what a template made of it, is in that file before a state or
-//! command can write it anywhere. A minion that was never given one has no file.
+//! A secret, and any string that a template derived from it, is stored in that file before a state
+//! or command can write it anywhere. A minion that has never received a secret has no such file.
 //!
-//! **Caveats.** Root on this host can read the identity, and so the file.
+//! Root on this host can read the minion's identity, and can therefore decrypt the file.
 
 use saltern_modules::dir::Directory;
 use saltern_pubsub::clock::SystemEntropy;
@@ -24,28 +25,35 @@ use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
+/// The name of the encrypted file of secrets in the data directory.
 const FILE: &str = "secrets.sealed";
+/// The name of the lock file that serializes updates of the secrets file.
 const LOCK_FILE: &str = "secrets.lock";
 
-/// What the file is sealed as.
+/// The label that is authenticated together with the file's encrypted content.
 const CONTEXT: &str = "known secrets";
 
-/// Bytes of texts that are kept; those that no run has seen for the longest time go first. Every
-/// job searches its outcome for them.
+/// The maximum total size of the stored secrets, in bytes. The size is limited because every job
+/// searches its result for all of them. The least recently used secrets are dropped first.
 const KEPT_BYTES_MAX: usize = 256 << 10;
 
-/// The secrets of one call, and of those before it.
+/// The secret strings that must be masked in the result of a call. They include the secrets of the
+/// current call, and those that earlier calls stored in the minion's data directory.
 pub struct KnownSecrets {
     secrets: Secrets,
     dir: Directory,
-    /// `None` where the data directory holds no identity, as in a swarm: nothing is kept there.
+    /// The encryption key of the secrets file, derived on first use. It is `None` if the data
+    /// directory has no identity, as for a simulated minion in a swarm. Nothing is stored in that
+    /// case.
     key: OnceLock<Option<[u8; 32]>>,
-    /// How many texts there were when the file last had them all.
+    /// The number of secrets that were in memory when they were last loaded or saved. A higher
+    /// count means that some are not saved yet.
     kept: AtomicUsize,
 }
 
 impl KnownSecrets {
-    /// Those that the data directory holds.
+    /// Loads the secrets that earlier calls stored in `data_dir`. A missing or unreadable file
+    /// gives an empty set.
     pub fn load(data_dir: &Path) -> Self {
         let known = Self {
             secrets: Secrets::default(),
@@ -59,7 +67,10 @@ impl KnownSecrets {
         known
     }
 
-    /// [`Self::keep`], at no cost unless this call has made a new text.
+    /// Saves the secrets to the data directory if this call has added any since the last save.
+    /// Otherwise does no I/O.
+    ///
+    /// Fails with a message for the operator if the file cannot be written.
     pub fn keep_new(&self) -> Result<(), String> {
         if self.len() > self.kept.load(Ordering::Relaxed) {
             self.keep().map_err(|error| {
@@ -70,29 +81,37 @@ impl KnownSecrets {
         Ok(())
     }
 
-    /// Adds the new ones to the data directory. Writes only if there are any.
+    /// Merges the secrets in memory with those in the data directory, and rewrites the file if the
+    /// set has changed. Stores nothing if the minion has no identity.
+    ///
+    /// Fails if the file cannot be locked or written.
     pub fn keep(&self) -> io::Result<()> {
+        // With nothing to save, only pick up the secrets that other calls have stored.
         if self.is_empty() {
             self.hide(self.read());
             return Ok(());
         }
+
+        // Merge with the file under a lock, because other calls update it too.
         let Some(key) = self.key() else { return Ok(()) };
         let lock = File::create(self.dir.root().join(LOCK_FILE))?;
         lock.lock()?;
-        let before = self.read();
-        let all = Secrets::default();
-        all.hide(before.iter().cloned().chain(self.hidden()));
-        let mut texts = all.hidden();
-        let mut bytes = 0;
+        let stored = self.read();
+        let merged = Secrets::default();
+        merged.hide(stored.iter().cloned().chain(self.hidden()));
+        let mut texts = merged.hidden();
 
-        // A run beside this call may have been given more.
+        // A concurrent run may have stored more secrets. Mask those in this call too.
         self.hide(texts.iter().cloned());
-        let last_too_many = texts.iter().rposition(|text| {
+
+        // Keep the newest secrets that fit within the size limit. They are at the end of the list.
+        let mut bytes = 0;
+        let last_to_drop = texts.iter().rposition(|text| {
             bytes += text.len();
             bytes > KEPT_BYTES_MAX
         });
-        texts.drain(..last_too_many.map_or(0, |place| place + 1));
-        if BTreeSet::from_iter(&texts) == BTreeSet::from_iter(&before) {
+        texts.drain(..last_to_drop.map_or(0, |index| index + 1));
+        if BTreeSet::from_iter(&texts) == BTreeSet::from_iter(&stored) {
             return Ok(());
         }
 
@@ -101,26 +120,35 @@ impl KnownSecrets {
         self.dir.disk().replace(&self.dir.root().join(FILE), &sealed)
     }
 
-    /// `outcome` without the secrets.
+    /// Returns `outcome` with every known secret masked in its value.
     pub fn masked(&self, mut outcome: Outcome) -> Outcome {
         self.mask_json(&mut outcome.value);
         outcome
     }
 
+    /// Returns the encryption key of the secrets file, or `None` if the minion has no readable
+    /// identity.
     fn key(&self) -> Option<[u8; 32]> {
         *self.key.get_or_init(|| {
-            let identity =
-                self.dir.has_identity().ok()?.then(|| self.dir.identity(&SystemEntropy))?.ok()?;
+            if !self.dir.has_identity().ok()? {
+                return None;
+            }
+            let identity = self.dir.identity(&SystemEntropy).ok()?;
             Some(blake3::derive_key("saltern 2026 secrets of a minion", identity.seed().as_slice()))
         })
     }
 
+    /// Reads and decrypts the stored secrets. Returns an empty list if the file is missing or
+    /// cannot be decrypted.
     fn read(&self) -> Vec<String> {
         let path = self.dir.root().join(FILE);
         let Ok(sealed) = std::fs::read(&path) else { return Vec::new() };
         let plain = self.key().and_then(|key| Sealer::new(key).open(CONTEXT, &sealed).ok());
         plain.and_then(|plain| serde_json::from_slice(&plain).ok()).unwrap_or_else(|| {
-            tracing::warn!(path = %path.display(), "does not open with this minion's key: former secrets are not masked");
+            tracing::warn!(
+                path = %path.display(),
+                "does not open with this minion's key: former secrets are not masked"
+            );
             Vec::new()
         })
     }

@@ -4,30 +4,33 @@ use saltern_wire::Map;
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 
-/// Environments with their directories, both in the order in which they are searched.
+/// A list of Salt environments, each with its directories, as in `file_roots`. Both environments
+/// and directories are in search order.
 pub type Directories = Vec<(String, Vec<PathBuf>)>;
 
-/// Where states and pillar come from, and how they are rendered.
+/// The minion settings that determine where states and pillar come from and how they are rendered.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct StateSettings {
-    /// Whether the directories of this host stand in for the masters: `file_client: local`, or
-    /// `salt-call --local`.
+    /// Whether the minion is masterless and reads states and pillar from local directories. Set by
+    /// `file_client: local` or `salt-call --local`.
     pub local: bool,
-    /// The state tree.
+    /// The local directories of the state tree.
     pub file_roots: Directories,
-    /// The pillar tree.
+    /// The local directories of the pillar tree.
     pub pillar_roots: Directories,
-    /// Files and directories outside `file_roots` that its links may lead to.
+    /// The files and directories outside `file_roots` to which symbolic links in the state tree may
+    /// point.
     #[serde(default)]
     pub file_link_targets: Vec<PathBuf>,
-    /// Files and directories outside `pillar_roots` that its links may lead to.
+    /// The files and directories outside `pillar_roots` to which symbolic links in the pillar tree
+    /// may point.
     #[serde(default)]
     pub pillar_link_targets: Vec<PathBuf>,
-    /// Bytes of the masters' files that are kept between runs.
+    /// The maximum size of the cache of the masters' files between runs, in bytes.
     pub cache_bytes_max: u64,
-    /// The other keys, as templates see them in `opts`.
+    /// The remaining configuration keys, which templates see in `opts`.
     pub options: Map,
-    /// The bridge and shadow mode.
+    /// The settings for the bridge to stock Salt and for shadow mode.
     #[serde(default)]
     pub salt: SaltSettings,
 }
@@ -48,18 +51,20 @@ impl Default for StateSettings {
     }
 }
 
-/// How the minion uses stock Salt.
+/// The settings for using stock Salt on the minion's host.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct SaltSettings {
-    /// `salt_bridge`: Salt runs what is not built in.
+    /// Whether stock Salt runs the functions and states that are not built in (`salt_bridge`).
     pub bridge: bool,
-    /// Which Salt, within which limits.
+    /// The Salt installation that the bridge starts, and the limits of its process.
     pub process: saltern_bridge::Settings,
-    /// `shadow`: a salt-minion manages this host, and this minion only looks.
+    /// Whether the minion is in shadow mode (`shadow`). In that mode a stock salt-minion manages
+    /// the host, and this minion makes no changes.
     pub shadow: bool,
-    /// `salt_config_dir`: the configuration of that salt-minion, where it is not in Salt's usual
-    /// place.
+    /// The configuration directory of the stock salt-minion (`salt_config_dir`), or `None` for
+    /// Salt's default location.
     pub config_dir: Option<String>,
-    /// The grains of the configuration, which win over those of the tree's `_grains`.
+    /// The grains set in the configuration. They override the grains from the state tree's
+    /// `_grains` modules.
     pub grains: Map,
 }

@@ -1,4 +1,5 @@
-//! Tests of one minion and its masters, over the network in memory, in tokio's paused time.
+//! Tests of one minion against scripted masters, over an in-memory network and mostly in Tokio's
+//! paused time.
 
 use crate::common::{Cluster, ORDINAL};
 use saltern_minion::Status;
@@ -10,6 +11,8 @@ use saltern_wire::{ClusterId, Map, MasterId};
 use serde_json::json;
 use std::time::Duration;
 
+/// Waits until the minion's key is accepted and it has subscribed to broadcasts. Returns its
+/// status.
 async fn ready(minion: &saltern_minion::AgentHandle) -> Status {
     let wait = minion.wait_for(|status| {
         status.subscribed && matches!(status.standing, Some(KeyStatus::Accepted { .. }))
@@ -30,18 +33,20 @@ async fn a_pending_key_waits_in_its_session_and_works_once_accepted() {
         .expect("running");
     assert!(status.attached.is_some() && !status.subscribed);
 
+    // While the key is pending, the minion keeps its session but runs no job.
     let job = cluster.job("test.ping", vec![]);
     master.offer(&job, &master.identity);
     tokio::time::sleep(Duration::from_secs(20)).await;
     assert_eq!(cluster.truth().attaches, 1, "it stays");
     assert!(cluster.truth().returns.is_empty(), "nothing runs before the key is accepted");
 
+    // Once the key is accepted, the minion runs the job and reports its grains.
     cluster.standing.send_replace(KeyStatus::Accepted { ordinal: ORDINAL });
     ready(&minion).await;
     master.offer(&job, &master.identity);
     assert_eq!(cluster.outcome(job.jid).await.value, json!(true));
 
-    let os = cluster.until("the facts", |truth| truth.facts.as_ref()?.get("os").cloned()).await;
+    let os = cluster.until("the facts", |state| state.facts.as_ref()?.get("os").cloned()).await;
     assert_eq!(os, json!("Debian"));
     minion.stop().await;
 }
@@ -53,27 +58,29 @@ async fn jobs_come_by_session_and_by_fanout_and_run_once() {
     let dir = tempfile::tempdir().expect("a directory");
     let minion = cluster.minion(cluster.config(dir.path(), &[1]));
     ready(&minion).await;
+
     let job = cluster.job("test.sleep", vec![json!(3)]);
     for _ in 0..3 {
         master.publish(&job, &master.identity);
         master.offer(&job, &master.identity);
     }
 
-    cluster.until("the acceptance", |truth| truth.accepted.contains(&job.jid).then_some(())).await;
+    cluster.until("the acceptance", |state| state.accepted.contains(&job.jid).then_some(())).await;
     assert_eq!(minion.status().running, 1);
     let outcome = cluster.outcome(job.jid).await;
     assert!(outcome.success && (3_000..3_100).contains(&outcome.duration_ms), "{outcome:?}");
 
+    // An offer after the job has finished does not run it again.
     master.offer(&job, &master.identity);
     tokio::time::sleep(Duration::from_secs(10)).await;
     assert_eq!(cluster.truth().returns[&job.jid].len(), 1);
 
-    let left = std::fs::read_dir(dir.path().join("outbox")).expect("a directory").count();
-    assert_eq!((minion.status().waiting, left), (0, 0));
+    let outbox_files = std::fs::read_dir(dir.path().join("outbox")).expect("a directory").count();
+    assert_eq!((minion.status().waiting, outbox_files), (0, 0));
     minion.stop().await;
 }
 
-// A real command takes real time.
+// Time is not paused, because the test runs a real command.
 #[tokio::test]
 async fn a_large_return_travels_in_parts() {
     let mut cluster = Cluster::new(&[1]);
@@ -89,7 +96,7 @@ async fn a_large_return_travels_in_parts() {
     minion.stop().await;
 }
 
-// A real command takes real time.
+// Time is not paused, because the test runs a real command.
 #[tokio::test]
 async fn a_large_return_waits_for_credit_and_small_ones_do_not() {
     let mut cluster = Cluster::new(&[1]);
@@ -97,12 +104,15 @@ async fn a_large_return_waits_for_credit_and_small_ones_do_not() {
     let dir = tempfile::tempdir().expect("a directory");
     let minion = cluster.minion(cluster.config(dir.path(), &[1]));
     ready(&minion).await;
+
+    // A small return is sent even though the master grants no credit (bytes that it may send).
     master.tell(ToMinion::Credit { bytes: 0 });
     let small = cluster.job("test.ping", vec![]);
     master.offer(&small, &master.identity);
     assert!(cluster.outcome(small.jid).await.success);
     assert!(cluster.truth().wants.is_empty(), "it fits the window");
 
+    // For a large return, the minion must request credit, which it gets 1 MiB at a time.
     let mut large = cluster.job("cmd.run", vec![json!("head -c 3000000 /dev/zero | tr '\\0' x")]);
     large.keywords.insert("timeout".into(), json!(60));
     master.offer(&large, &master.identity);
@@ -111,14 +121,14 @@ async fn a_large_return_waits_for_credit_and_small_ones_do_not() {
     minion.wait_for(|status| status.waiting == 0).await.expect("running");
 
     {
-        let truth = cluster.truth();
+        let state = cluster.truth();
         assert!(
-            truth.wants.len() >= 3 && truth.wants[0] >= 3_000_000,
+            state.wants.len() >= 3 && state.wants[0] >= 3_000_000,
             "a mebibyte at a time: {:?}",
-            truth.wants
+            state.wants
         );
-        assert!(truth.wants.len() < 10, "{:?}", truth.wants);
-        assert_eq!(truth.overdrawn, 0, "nothing went that was not given");
+        assert!(state.wants.len() < 10, "{:?}", state.wants);
+        assert_eq!(state.overdrawn, 0, "nothing went that was not given");
     }
 
     minion.stop().await;
@@ -131,13 +141,18 @@ async fn a_frozen_master_is_left_and_the_return_goes_through_another() {
     let dir = tempfile::tempdir().expect("a directory");
     let minion = cluster.minion(cluster.config(dir.path(), &[1, 2]));
     let first = ready(&minion).await.attached.expect("attached").master;
-    let at = usize::from(first == MasterId(2));
+    let first_index = usize::from(first == MasterId(2));
+
+    // Start a job through the attached master, then freeze that master.
     let job = cluster.job("test.sleep", vec![json!(5)]);
-    masters[at].offer(&job, &masters[0].identity);
-    cluster.until("the acceptance", |truth| truth.accepted.contains(&job.jid).then_some(())).await;
+    masters[first_index].offer(&job, &masters[0].identity);
+    cluster.until("the acceptance", |state| state.accepted.contains(&job.jid).then_some(())).await;
     cluster.network.freeze(&format!("m{first}"));
-    let moved =
-        minion.wait_for(|status| status.attached.as_ref().is_some_and(|now| now.master != first));
+
+    // The minion moves to the other master and sends the return there.
+    let moved = minion.wait_for(|status| {
+        status.attached.as_ref().is_some_and(|attached| attached.master != first)
+    });
     tokio::time::timeout(Duration::from_secs(15), moved)
         .await
         .expect("within 15 s")
@@ -148,9 +163,9 @@ async fn a_frozen_master_is_left_and_the_return_goes_through_another() {
     assert_eq!(returns.len(), 1);
     assert_ne!(returns[0].1, first);
 
-    // The job offered again by the other master, which did not hear of the acceptance, does not
-    // start again.
-    masters[1 - at].offer(&job, &masters[0].identity);
+    // The other master did not receive the acceptance and offers the job again. The job must not
+    // start a second time.
+    masters[1 - first_index].offer(&job, &masters[0].identity);
     tokio::time::sleep(Duration::from_secs(10)).await;
     assert_eq!(cluster.truth().returns[&job.jid].len(), 1);
     minion.stop().await;
@@ -163,9 +178,11 @@ async fn a_killed_master_is_left_at_once() {
     let dir = tempfile::tempdir().expect("a directory");
     let minion = cluster.minion(cluster.config(dir.path(), &[1, 2]));
     let first = ready(&minion).await.attached.expect("attached").master;
+
     masters[usize::from(first == MasterId(2))].kill();
-    let moved =
-        minion.wait_for(|status| status.attached.as_ref().is_some_and(|now| now.master != first));
+    let moved = minion.wait_for(|status| {
+        status.attached.as_ref().is_some_and(|attached| attached.master != first)
+    });
     tokio::time::timeout(Duration::from_millis(500), moved)
         .await
         .expect("at once")
@@ -180,16 +197,19 @@ async fn an_agent_that_stops_in_the_middle_reports_the_job_as_interrupted_once()
     let dir = tempfile::tempdir().expect("a directory");
     let minion = cluster.minion(cluster.config(dir.path(), &[1]));
     ready(&minion).await;
+
     let job = cluster.job("test.sleep", vec![json!(1_000_000)]);
     master.offer(&job, &master.identity);
-    cluster.until("the acceptance", |truth| truth.accepted.contains(&job.jid).then_some(())).await;
+    cluster.until("the acceptance", |state| state.accepted.contains(&job.jid).then_some(())).await;
     minion.stop().await;
 
-    // The executor that ran it is gone with the process that it was; a new one knows nothing.
+    // The job died with the old agent's in-process executor, and the new executor has no record of
+    // it.
     let minion = cluster.minion(cluster.config(dir.path(), &[1]));
     let outcome = cluster.outcome(job.jid).await;
     assert_eq!(outcome.kind, OutcomeKind::Interrupted);
 
+    // A repeated offer neither starts the job nor produces a second return.
     ready(&minion).await;
     master.offer(&job, &master.identity);
     tokio::time::sleep(Duration::from_secs(5)).await;
@@ -204,6 +224,8 @@ async fn returns_wait_while_there_is_no_quorum() {
     let dir = tempfile::tempdir().expect("a directory");
     let minion = cluster.minion(cluster.config(dir.path(), &[1]));
     ready(&minion).await;
+
+    // Without a quorum, the returns stay in the outbox.
     cluster.truth().refuse = Some(CallError::NoQuorum);
     let jobs: Vec<_> = (0..5).map(|_| cluster.job("test.sleep", vec![json!(0)])).collect();
     jobs.iter().for_each(|job| master.offer(job, &master.identity));
@@ -211,6 +233,7 @@ async fn returns_wait_while_there_is_no_quorum() {
     tokio::time::sleep(Duration::from_secs(30)).await;
     assert!(cluster.truth().returns.is_empty() && minion.status().waiting == 5);
 
+    // They survive a restart and are sent once the quorum is back.
     minion.stop().await;
     let minion = cluster.minion(cluster.config(dir.path(), &[1]));
     ready(&minion).await;
@@ -231,6 +254,7 @@ async fn forged_jobs_and_those_of_another_cluster_do_not_run() {
     let dir = tempfile::tempdir().expect("a directory");
     let minion = cluster.minion(cluster.config(dir.path(), &[1]));
     ready(&minion).await;
+
     let forged = cluster.job("test.ping", vec![]);
     master.offer(&forged, &Identity::from_seed([99; 32]));
     master.publish(&forged, &Identity::from_seed([99; 32]));
@@ -240,6 +264,7 @@ async fn forged_jobs_and_those_of_another_cluster_do_not_run() {
     let mut unlisted = cluster.job("test.ping", vec![]);
     unlisted.master = MasterId(9);
     master.offer(&unlisted, &Identity::from_seed([19; 32]));
+
     let good = cluster.job("test.ping", vec![]);
     master.offer(&good, &master.identity);
     assert!(cluster.outcome(good.jid).await.success);
@@ -266,11 +291,16 @@ async fn a_master_that_was_removed_from_the_master_list_is_left_and_not_obeyed()
     let dir = tempfile::tempdir().expect("a directory");
     let minion = cluster.minion(cluster.config(dir.path(), &[1]));
     ready(&minion).await;
+
+    // Remove master 1 from the master list. The minion moves to master 2.
     cluster.publish_master_list(1, 2, &[2]);
-    let moved = minion
-        .wait_for(|status| status.attached.as_ref().is_some_and(|now| now.master == MasterId(2)));
+    let moved = minion.wait_for(|status| {
+        status.attached.as_ref().is_some_and(|attached| attached.master == MasterId(2))
+    });
     tokio::time::timeout(Duration::from_secs(10), moved).await.expect("in time").expect("running");
     ready(&minion).await;
+
+    // A job signed by master 1 no longer runs, but a job signed by master 2 does.
     let job = cluster.job("test.ping", vec![]);
     masters[1].offer(&job, &masters[0].identity);
     let mut good = cluster.job("test.ping", vec![]);
@@ -281,9 +311,11 @@ async fn a_master_that_was_removed_from_the_master_list_is_left_and_not_obeyed()
         !cluster.truth().returns.contains_key(&job.jid),
         "its signature is worth nothing any more"
     );
+
     masters[1].kill();
 
-    // It is configured, so it is tried; it proves its certificate, and is not obeyed even so.
+    // Master 1 is still configured, so the minion tries it. Its certificate is valid, but the
+    // minion must not attach.
     tokio::time::sleep(Duration::from_secs(60)).await;
     assert_eq!(minion.status().attached, None);
     minion.stop().await;
@@ -296,10 +328,12 @@ async fn a_rejected_key_keeps_away_and_a_deleted_one_enrols_again() {
     let dir = tempfile::tempdir().expect("a directory");
     let minion = cluster.minion(cluster.config(dir.path(), &[1]));
     ready(&minion).await;
+
     cluster.standing.send_replace(KeyStatus::Rejected);
     minion.wait_for(|status| status.standing == Some(KeyStatus::Rejected)).await.expect("running");
     master.tell(ToMinion::Bye { reason: "the key was rejected".into(), retry_after_ms: 0 });
     minion.wait_for(|status| status.attached.is_none()).await.expect("running");
+
     let before = cluster.truth().attaches;
     tokio::time::sleep(Duration::from_secs(9)).await;
     assert_eq!(cluster.truth().attaches, before, "it does not hammer");
@@ -318,6 +352,8 @@ async fn a_full_outbox_refuses_new_jobs_and_keeps_old_results() {
     config.outbox_bytes_max = 10;
     let minion = cluster.minion(config);
     ready(&minion).await;
+
+    // The first return cannot be sent and fills the outbox, so the second job is refused.
     cluster.truth().refuse = Some(CallError::NoQuorum);
     let first = cluster.job("test.sleep", vec![json!(0)]);
     master.offer(&first, &master.identity);
@@ -325,6 +361,7 @@ async fn a_full_outbox_refuses_new_jobs_and_keeps_old_results() {
     let second = cluster.job("test.sleep", vec![json!(0)]);
     master.offer(&second, &master.identity);
     minion.wait_for(|status| status.waiting == 2).await.expect("running");
+
     cluster.truth().refuse = None;
     assert!(cluster.outcome(first.jid).await.success);
 
@@ -341,7 +378,7 @@ async fn the_mine_is_filled_by_itself_and_by_hand_and_survives_a_move() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut config = cluster.config(dir.path(), &[1, 2]);
 
-    let own = |name: &str, function: &str, arguments| MineFunction {
+    let mine_function = |name: &str, function: &str, arguments| MineFunction {
         name: name.into(),
         function: function.into(),
         arguments,
@@ -349,36 +386,44 @@ async fn the_mine_is_filled_by_itself_and_by_hand_and_survives_a_move() {
         readers: None,
     };
 
-    config.mine_functions =
-        vec![own("version", "test.version", vec![]), own("hello", "test.echo", vec![json!("hi")])];
+    // The configured mine functions are reported at startup.
+    config.mine_functions = vec![
+        mine_function("version", "test.version", vec![]),
+        mine_function("hello", "test.echo", vec![json!("hi")]),
+    ];
     let minion = cluster.minion(config);
     let first = ready(&minion).await.attached.expect("attached").master;
-    cluster.until("both values", |truth| (truth.mine.len() == 2).then_some(())).await;
+    cluster.until("both values", |state| (state.mine.len() == 2).then_some(())).await;
     assert_eq!(cluster.truth().mine["hello"].1, Some(json!("hi")));
 
-    let at = usize::from(first == MasterId(2));
+    // `mine.send` adds a value.
+    let first_index = usize::from(first == MasterId(2));
     let send = cluster.job("mine.send", vec![json!("test.echo"), json!("one")]);
-    masters[at].offer(&send, &masters[0].identity);
+    masters[first_index].offer(&send, &masters[0].identity);
     assert_eq!(cluster.outcome(send.jid).await.value, json!(true));
 
+    // After a failover, a new value replaces the old one and has a later stamp.
     let stamp = cluster.truth().mine["test.echo"].0;
-    masters[at].kill();
+    masters[first_index].kill();
     minion
-        .wait_for(|status| status.attached.as_ref().is_some_and(|now| now.master != first))
+        .wait_for(|status| {
+            status.attached.as_ref().is_some_and(|attached| attached.master != first)
+        })
         .await
         .expect("running");
     ready(&minion).await;
     let send = cluster.job("mine.send", vec![json!("test.echo"), json!("two")]);
-    masters[1 - at].offer(&send, &masters[0].identity);
+    masters[1 - first_index].offer(&send, &masters[0].identity);
     assert_eq!(cluster.outcome(send.jid).await.value, json!(true));
     assert!(cluster.truth().mine["test.echo"].0 > stamp);
 
     let get = cluster.job("mine.get", vec![json!("*"), json!("test.echo")]);
-    masters[1 - at].offer(&get, &masters[0].identity);
+    masters[1 - first_index].offer(&get, &masters[0].identity);
     assert_eq!(cluster.outcome(get.jid).await.value, json!({"web-1": "two"}));
 
+    // `mine.flush` deletes all values.
     let flush = cluster.job("mine.flush", vec![]);
-    masters[1 - at].offer(&flush, &masters[0].identity);
+    masters[1 - first_index].offer(&flush, &masters[0].identity);
     assert_eq!(cluster.outcome(flush.jid).await.value, json!(true));
     assert!(cluster.truth().mine.values().all(|(_, value)| value.is_none()));
     minion.stop().await;
@@ -391,6 +436,7 @@ async fn grains_are_set_kept_and_reported() {
     let dir = tempfile::tempdir().expect("a directory");
     let minion = cluster.minion(cluster.config(dir.path(), &[1]));
     ready(&minion).await;
+
     let set = cluster.job("grains.setval", vec![json!("role"), json!("web")]);
     master.offer(&set, &master.identity);
     assert_eq!(cluster.outcome(set.jid).await.value, json!({"role": "web"}));
@@ -415,20 +461,25 @@ async fn running_jobs_are_seen_and_ended() {
     let dir = tempfile::tempdir().expect("a directory");
     let minion = cluster.minion(cluster.config(dir.path(), &[1]));
     ready(&minion).await;
-    let long = cluster.job("test.sleep", vec![json!(1_000_000)]);
-    master.offer(&long, &master.identity);
-    cluster.until("the acceptance", |truth| truth.accepted.contains(&long.jid).then_some(())).await;
-    let find = cluster.job("saltutil.find_job", vec![json!(long.jid)]);
+
+    let long_job = cluster.job("test.sleep", vec![json!(1_000_000)]);
+    master.offer(&long_job, &master.identity);
+    cluster
+        .until("the acceptance", |state| state.accepted.contains(&long_job.jid).then_some(()))
+        .await;
+
+    let find = cluster.job("saltutil.find_job", vec![json!(long_job.jid)]);
     master.offer(&find, &master.identity);
     let found = cluster.outcome(find.jid).await.value;
-    assert_eq!((&found["fun"], &found["jid"]), (&json!("test.sleep"), &json!(long.jid)));
+    assert_eq!((&found["fun"], &found["jid"]), (&json!("test.sleep"), &json!(long_job.jid)));
 
-    let kill = cluster.job("saltutil.kill_job", vec![json!(long.jid)]);
+    let kill = cluster.job("saltutil.kill_job", vec![json!(long_job.jid)]);
     master.offer(&kill, &master.identity);
     assert!(cluster.outcome(kill.jid).await.value.to_string().contains("Signal 15 sent"));
 
-    let ended = cluster.outcome(long.jid).await;
-    assert!(!ended.success && ended.value.to_string().contains("kill_job"), "{ended:?}");
+    let killed = cluster.outcome(long_job.jid).await;
+    assert!(!killed.success && killed.value.to_string().contains("kill_job"), "{killed:?}");
+
     let running = cluster.job("saltutil.running", vec![]);
     master.offer(&running, &master.identity);
     assert_eq!(cluster.outcome(running.jid).await.value, json!([]));
@@ -442,6 +493,7 @@ async fn unknown_functions_and_wrong_arguments_come_back_in_words() {
     let dir = tempfile::tempdir().expect("a directory");
     let minion = cluster.minion(cluster.config(dir.path(), &[1]));
     ready(&minion).await;
+
     let unknown = cluster.job("no.such_fn", vec![]);
     master.offer(&unknown, &master.identity);
     let outcome = cluster.outcome(unknown.jid).await;

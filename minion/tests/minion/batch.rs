@@ -9,8 +9,8 @@ use saltern_wire::session::{Answer, KeyStatus, ToMinion};
 use serde_json::json;
 use std::time::Duration;
 
-/// Offers a batched `test.echo` and waits until the minion has repeated its claim, which gets no
-/// verdict.
+/// Offers the minion a batched `test.echo` job and returns the job. Waits until the minion has
+/// claimed its slot twice, because the masters neither confirm nor deny the claim.
 async fn offer_batched(
     cluster: &mut Cluster,
     master: &Master,
@@ -24,7 +24,7 @@ async fn offer_batched(
     let job = Job { batched: true, ..cluster.job("test.echo", vec![json!("ran")]) };
     master.offer(&job, &master.identity);
     cluster
-        .until("a repeated claim", |truth| (*truth.claims.get(&job.jid)? >= 2).then_some(()))
+        .until("a repeated claim", |state| (*state.claims.get(&job.jid)? >= 2).then_some(()))
         .await;
 
     assert!(cluster.truth().returns.is_empty(), "the job ran without a slot");
@@ -104,7 +104,7 @@ async fn a_confirmation_that_the_kill_has_overtaken_starts_nothing() {
     // The answer to one claim is delayed. The job is killed before any further claim.
     cluster.truth().unanswered_claims = Some(Vec::new());
     let sequence =
-        cluster.until("a claim", |truth| truth.unanswered_claims.as_ref()?.first().copied()).await;
+        cluster.until("a claim", |state| state.unanswered_claims.as_ref()?.first().copied()).await;
     cluster.truth().unanswered_claims = None;
     cluster.truth().slot_verdicts.insert(job.jid, SlotVerdict::Killed);
 

@@ -1,4 +1,5 @@
-//! The program as an operator meets it: complaints, exit codes, and functions called by hand.
+//! Tests of the `saltern-minion` program as an operator uses it: error messages, exit codes and
+//! `call`.
 
 use serde_json::{Value, json};
 use std::path::Path;
@@ -8,6 +9,7 @@ use std::time::Duration;
 const PROGRAM: &str = env!("CARGO_BIN_EXE_saltern-minion");
 const PIN: &str = "aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa";
 
+/// Returns a command for the program, without any inherited `SALTERN_*` variables.
 fn program() -> Command {
     let mut command = Command::new(PROGRAM);
     for (name, _) in
@@ -20,13 +22,15 @@ fn program() -> Command {
     command
 }
 
-/// Runs the program with a configuration file.
+/// Writes `yaml` to a configuration file in `root`, and runs the program with that file and
+/// `arguments`.
 fn configured(root: &Path, yaml: &str, arguments: &[&str]) -> Output {
     let path = root.join("minion.yaml");
     std::fs::write(&path, yaml).expect("written");
     program().args(arguments).arg("-c").arg(path).output().expect("ran")
 }
 
+/// Returns the program's standard error, and asserts that it is exactly one line.
 fn complaint(output: &Output) -> String {
     let text = String::from_utf8_lossy(&output.stderr).into_owned();
     assert_eq!(text.lines().count(), 1, "one line: {text}");
@@ -37,16 +41,16 @@ fn complaint(output: &Output) -> String {
 fn wrong_configurations_end_with_78_and_one_line() {
     let root = tempfile::tempdir().expect("a directory");
     let data = root.path().join("data");
-    let whole =
+    let valid =
         format!("id: a\nmaster: localhost\nca_fingerprint: {PIN}\ndata_dir: {}\n", data.display());
     for (yaml, expect) in [
-        (format!("{whole}outbox: 5\n"), "minion.yaml:5: unknown key `outbox`"),
-        (whole.replace("localhost", "'a b'"), "\"a b\" is not an address"),
-        (whole.replace("master: localhost\n", ""), "no master is configured"),
-        (whole.replace("ca_fingerprint", "#"), "ca_fingerprint is not set"),
-        (whole.replace(PIN, "abc"), "64 hexadecimal digits"),
-        (whole.replace("id: a", "id: A"), "\"A\" is not a minion id"),
-        (format!("{whole}log_level: 'a=b=c'\n"), "log_level"),
+        (format!("{valid}outbox: 5\n"), "minion.yaml:5: unknown key `outbox`"),
+        (valid.replace("localhost", "'a b'"), "\"a b\" is not an address"),
+        (valid.replace("master: localhost\n", ""), "no master is configured"),
+        (valid.replace("ca_fingerprint", "#"), "ca_fingerprint is not set"),
+        (valid.replace(PIN, "abc"), "64 hexadecimal digits"),
+        (valid.replace("id: a", "id: A"), "\"A\" is not a minion id"),
+        (format!("{valid}log_level: 'a=b=c'\n"), "log_level"),
     ] {
         let output = configured(root.path(), &yaml, &["run"]);
         let text = complaint(&output);
@@ -109,7 +113,7 @@ fn the_fingerprint_stays() {
     assert_eq!(String::from_utf8(print().stdout).expect("text"), first);
 }
 
-/// Calls a function and gives its value and the exit code.
+/// Runs `saltern-minion call` with `arguments`, and returns the function's value and the exit code.
 fn call(arguments: &[&str]) -> (Value, i32) {
     let output = program()
         .args(["call", "-o", "json", "--id", "web-1"])
@@ -135,6 +139,7 @@ fn functions_answer_in_salts_shapes() {
         json!({"kernel": "Linux", "nothing": ""})
     );
 
+    // A missing argument produces a usage message.
     let (text, code) = call(&["cmd.run"]);
     assert!(
         code == 1
@@ -206,12 +211,12 @@ fn commands_run_as_they_are_told() {
 #[tokio::test]
 async fn a_timeout_ends_the_command_and_its_children() {
     let root = tempfile::tempdir().expect("a directory");
-    let child = root.path().join("child");
+    let pid_file = root.path().join("child");
 
-    // The child ignores the polite signal.
+    // The command starts a child that ignores SIGTERM, and writes the child's PID to a file.
     let command = format!(
         "(trap '' TERM; sleep 600) & echo $! > {}; echo begun; wait; sleep 600",
-        child.display()
+        pid_file.display()
     );
     let (text, code) = call(&["cmd.run", &command, "timeout=3.5"]);
     let text = text.as_str().expect("a text");
@@ -220,7 +225,8 @@ async fn a_timeout_ends_the_command_and_its_children() {
         "{text}"
     );
 
-    let pid = std::fs::read_to_string(&child).expect("written");
+    // Wait until the child is gone or is a zombie.
+    let pid = std::fs::read_to_string(&pid_file).expect("written");
     let status = format!("/proc/{}/status", pid.trim());
     let mut gone = false;
     for _ in 0..6000 {

@@ -1,7 +1,7 @@
-//! Tests of a disk that takes nothing for a while, or gives back something else than it was given.
+//! Tests of a minion whose disk rejects writes for a while or returns corrupted data.
 //!
-//! What the agent itself writes goes to a disk that fails as it is told; what a supervisor writes
-//! goes to the real one, with a directory standing where its file should.
+//! The agent's own writes go to a disk that fails on demand. A job's supervisor process writes to
+//! the real disk, so a test makes it fail by creating a directory at the path of its file.
 
 use crate::common::{Cluster, ORDINAL};
 use parking_lot::Mutex;
@@ -20,13 +20,15 @@ use std::time::Duration;
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_saltern-minion");
 
-/// A real disk that refuses to write files whose path holds a word, for a reason.
+/// A real disk with fault injection. While a fault is set, changes to paths that contain the given
+/// substring fail with the given error kind.
 #[derive(Clone, Default)]
 struct Moody(Arc<Mutex<Option<(&'static str, ErrorKind)>>>);
 
 impl Moody {
-    fn refuse(&self, word: &'static str, kind: ErrorKind) {
-        *self.0.lock() = Some((word, kind));
+    /// Makes all changes to paths that contain `substring` fail with `kind`.
+    fn refuse(&self, substring: &'static str, kind: ErrorKind) {
+        *self.0.lock() = Some((substring, kind));
     }
 
     fn heal(&self) {
@@ -35,7 +37,7 @@ impl Moody {
 
     fn check(&self, path: &Path) -> Result<()> {
         match *self.0.lock() {
-            Some((word, kind)) if path.display().to_string().contains(word) => {
+            Some((substring, kind)) if path.display().to_string().contains(substring) => {
                 Err(Error::new(kind, format!("{}: {kind}", path.display())))
             }
             Some(_) | None => Ok(()),
@@ -78,7 +80,7 @@ async fn ready(minion: &AgentHandle) {
     tokio::time::timeout(Duration::from_secs(60), wait).await.expect("in time").expect("running");
 }
 
-/// Waits until nothing runs and nothing waits.
+/// Waits until the minion has no running jobs and no unsent returns.
 async fn at_rest(minion: &AgentHandle) {
     let wait = minion.wait_for(|status| status.waiting == 0 && status.running == 0);
     tokio::time::timeout(Duration::from_secs(60), wait).await.expect("in time").expect("running");
@@ -100,6 +102,8 @@ async fn a_journal_that_cannot_be_written_refuses_jobs_with_the_reason_and_recov
         let config = cluster.config(root.path(), &[1]);
         let minion = cluster.minion_on(config.clone(), Arc::new(disk.clone()));
         ready(&minion).await;
+
+        // While the journal fails, a job that needs it is refused, but a ping still runs.
         disk.refuse("journal", kind);
         let refused = cluster.job("test.sleep", vec![json!(0)]);
         let ping = cluster.job("test.ping", vec![]);
@@ -109,13 +113,14 @@ async fn a_journal_that_cannot_be_written_refuses_jobs_with_the_reason_and_recov
 
         let outcome = cluster.outcome(refused.jid).await;
         assert_eq!(outcome.kind, OutcomeKind::Refused, "{kind}");
-        let told = outcome.value.to_string();
+        let message = outcome.value.to_string();
         assert!(
-            told.contains("journal cannot be written") && told.contains(&kind.to_string()),
-            "{told}"
+            message.contains("journal cannot be written") && message.contains(&kind.to_string()),
+            "{message}"
         );
         assert!(cluster.outcome(ping.jid).await.success, "pure functions need no journal");
 
+        // Once the disk works again, new jobs run without a restart.
         disk.heal();
         let taken = cluster.job("test.sleep", vec![json!(0)]);
         [&refused, &taken].iter().for_each(|job| master.offer(job, &master.identity));
@@ -124,7 +129,7 @@ async fn a_journal_that_cannot_be_written_refuses_jobs_with_the_reason_and_recov
         at_rest(&minion).await;
         minion.stop().await;
 
-        // The refusal is in the journal by now: the next life does not run the job either.
+        // The refusal is in the journal by now, so a restarted minion does not run the job either.
         let minion = cluster.minion(config);
         ready(&minion).await;
         master.offer(&refused, &master.identity);
@@ -146,23 +151,26 @@ async fn an_outbox_that_cannot_be_written_loses_nothing_and_settles_without_a_re
     ready(&minion).await;
     disk.refuse("outbox", ErrorKind::StorageFull);
 
-    // The agent carries this one out itself, and writes its outcome.
-    let inside = cluster.job("grains.setval", vec![json!("role"), json!("web")]);
+    // The agent runs this job itself, so writing its outcome fails.
+    let agent_job = cluster.job("grains.setval", vec![json!("role"), json!("web")]);
 
-    // The executor writes this one's; the agent has to remove it once it is committed.
-    let outside = cluster.job("test.sleep", vec![json!(0)]);
-    [&inside, &outside].iter().for_each(|job| master.offer(job, &master.identity));
-    assert!(cluster.outcome(outside.jid).await.success);
+    // The executor writes this job's outcome to the real disk. The agent must delete the file once
+    // the outcome is committed.
+    let executor_job = cluster.job("test.sleep", vec![json!(0)]);
+    [&agent_job, &executor_job].iter().for_each(|job| master.offer(job, &master.identity));
+    assert!(cluster.outcome(executor_job.jid).await.success);
 
+    // The outcome that could not be written is held in memory and is not sent.
     tokio::time::sleep(Duration::from_secs(20)).await;
     assert!(
-        !cluster.truth().returns.contains_key(&inside.jid),
+        !cluster.truth().returns.contains_key(&agent_job.jid),
         "it is not on disk, so no master hears of it"
     );
     assert_eq!(minion.status().running, 1, "it is kept");
 
+    // Once the disk works again, that outcome is sent and the outbox is emptied.
     disk.heal();
-    assert_eq!(cluster.outcome(inside.jid).await.value, json!({"role": "web"}));
+    assert_eq!(cluster.outcome(agent_job.jid).await.value, json!({"role": "web"}));
     at_rest(&minion).await;
     let emptied = async {
         while std::fs::read_dir(root.path().join("outbox")).expect("a directory").count() > 0 {
@@ -184,6 +192,8 @@ async fn what_is_committed_while_the_journal_cannot_be_written_goes_once_it_can(
     let disk = Moody::default();
     let minion = cluster.minion_on(cluster.config(root.path(), &[1]), Arc::new(disk.clone()));
     ready(&minion).await;
+
+    // Make the journal fail while a job is running.
     let job = cluster.job("test.sleep", vec![json!(5)]);
     master.offer(&job, &master.identity);
     minion.wait_for(|status| status.running == 1).await.expect("running");
@@ -191,12 +201,12 @@ async fn what_is_committed_while_the_journal_cannot_be_written_goes_once_it_can(
     assert!(cluster.outcome(job.jid).await.success, "its outcome needs no journal to travel");
 
     tokio::time::sleep(Duration::from_secs(5)).await;
-    let kept = || root.path().join("outbox").join(job.jid.to_string()).exists();
-    assert!(kept(), "what the journal does not call settled stays on disk");
+    let is_in_outbox = || root.path().join("outbox").join(job.jid.to_string()).exists();
+    assert!(is_in_outbox(), "what the journal does not call settled stays on disk");
 
     disk.heal();
     let gone = async {
-        while kept() {
+        while is_in_outbox() {
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
     };
@@ -205,7 +215,7 @@ async fn what_is_committed_while_the_journal_cannot_be_written_goes_once_it_can(
     minion.stop().await;
 }
 
-/// A minion whose jobs run under real supervisors.
+/// Starts a minion whose jobs run in real supervisor processes, and waits until it is ready.
 async fn supervised(cluster: &Cluster, root: &Path) -> AgentHandle {
     let dir = Directory::open(Arc::new(SystemDisk), root).expect("opens");
     let executor: Arc<dyn Executor> = Arc::new(Supervised::new(PROGRAM, dir));
@@ -220,33 +230,36 @@ async fn a_supervisor_keeps_the_result_until_the_outbox_takes_it() {
     let master = cluster.master(1).await;
     let root = tempfile::tempdir().expect("a directory");
     let minion = supervised(&cluster, root.path()).await;
-    let marks = root.path().join("marks");
+    let run_log = root.path().join("marks");
     let job = cluster
-        .job("cmd.run", vec![json!(format!("echo start >> {}; echo done", marks.display()))]);
+        .job("cmd.run", vec![json!(format!("echo start >> {}; echo done", run_log.display()))]);
 
-    // Where the result is written before it gets its name stands a directory.
-    let way = root.path().join("outbox").join(format!("{}.tmp~", job.jid));
-    std::fs::create_dir(&way).expect("made");
+    // Block the supervisor's write with a directory at the path of the result's temporary file.
+    let obstacle = root.path().join("outbox").join(format!("{}.tmp~", job.jid));
+    std::fs::create_dir(&obstacle).expect("made");
     master.offer(&job, &master.identity);
     let ran = async {
-        while !marks.exists() {
+        while !run_log.exists() {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
     tokio::time::timeout(Duration::from_secs(30), ran).await.expect("it ran");
+
+    // The job has run, but it has no return and still counts as running.
     tokio::time::sleep(Duration::from_millis(500)).await;
     assert!(!cluster.truth().returns.contains_key(&job.jid));
     assert_eq!(minion.status().running, 1);
 
-    // Not even the agent's death loses it.
+    // The result also survives a restart of the agent.
     minion.stop().await;
     let minion = supervised(&cluster, root.path()).await;
     assert_eq!(minion.status().running, 1, "its supervisor lives");
 
-    std::fs::remove_dir(&way).expect("removed");
+    // Without the obstacle, the result arrives, and the job has run only once.
+    std::fs::remove_dir(&obstacle).expect("removed");
     let outcome = cluster.outcome(job.jid).await;
     assert_eq!((outcome.kind, outcome.value), (OutcomeKind::Finished, json!("done")));
-    assert_eq!(std::fs::read_to_string(&marks).expect("read"), "start\n");
+    assert_eq!(std::fs::read_to_string(&run_log).expect("read"), "start\n");
 
     at_rest(&minion).await;
     minion.stop().await;
@@ -263,9 +276,9 @@ async fn a_job_whose_mark_cannot_be_written_is_not_started_and_says_why() {
         .expect("made");
     master.offer(&job, &master.identity);
     let outcome = cluster.outcome(job.jid).await;
-    let told = outcome.value.to_string();
+    let message = outcome.value.to_string();
     assert!(
-        !outcome.success && told.contains("was not started") && told.contains("directory"),
+        !outcome.success && message.contains("was not started") && message.contains("directory"),
         "{outcome:?}"
     );
     assert!(!root.path().join("ran").exists());
@@ -277,36 +290,40 @@ async fn whatever_bit_rots_nothing_starts_twice_and_every_job_has_one_outcome() 
     let mut cluster = Cluster::new(&[1]);
     let master = cluster.master(1).await;
     let root = tempfile::tempdir().expect("a directory");
-    let marks = root.path().join("marks");
+    let run_log = root.path().join("marks");
     let mut minion = supervised(&cluster, root.path()).await;
     let mut jobs = Vec::new();
 
-    // Each round leaves a result in the outbox, stops, bends one file, and starts again.
+    // Each round leaves a result in the outbox, stops the minion, corrupts one file and restarts.
     for (round, name) in ["outbox", "started", "lock", "journal"].into_iter().enumerate() {
         cluster.truth().refuse = Some(saltern_wire::session::CallError::NoQuorum);
         let job =
-            cluster.job("cmd.run", vec![json!(format!("echo {round} >> {}", marks.display()))]);
+            cluster.job("cmd.run", vec![json!(format!("echo {round} >> {}", run_log.display()))]);
         master.offer(&job, &master.identity);
-        let waits = minion.wait_for(|status| status.waiting == 1 && status.running == 0);
-        tokio::time::timeout(Duration::from_secs(30), waits)
+        let result_waiting = minion.wait_for(|status| status.waiting == 1 && status.running == 0);
+        tokio::time::timeout(Duration::from_secs(30), result_waiting)
             .await
             .expect("in time")
             .expect("running");
         minion.stop().await;
+
+        // Flip one bit in this round's file.
         let path = match name {
             "journal" => root.path().join("journal"),
             "outbox" => root.path().join("outbox").join(job.jid.to_string()),
             other => root.path().join("jobs").join(format!("{}.{other}", job.jid)),
         };
         let mut bytes = std::fs::read(&path).expect("there");
-        let middle = bytes.len() * 3 / 4;
-        match bytes.get_mut(middle) {
+        let offset = bytes.len() * 3 / 4;
+        match bytes.get_mut(offset) {
             Some(byte) => *byte ^= 0x10,
-            // A lock is empty.
+            // A lock file is empty, so add a byte instead.
             None => bytes.push(b'?'),
         }
 
         std::fs::write(&path, &bytes).expect("bent");
+
+        // After the restart, the real outcome arrives unless its own file was corrupted.
         cluster.truth().refuse = None;
         minion = supervised(&cluster, root.path()).await;
         master.offer(&job, &master.identity);
@@ -318,13 +335,17 @@ async fn whatever_bit_rots_nothing_starts_twice_and_every_job_has_one_outcome() 
         master.offer(&job, &master.identity);
         at_rest(&minion).await;
         jobs.push(job.jid);
-        let kept = match name {
+
+        // A corrupted journal or outcome is set aside for the operator to inspect.
+        let saved_copy = match name {
             "journal" => Some(root.path().join("journal.damaged")),
             "outbox" => Some(root.path().join("outbox").join(format!("{}.aside", job.jid))),
             _ => None,
         };
         assert!(
-            kept.is_none_or(|kept| std::fs::read(kept).expect("kept for people") == bytes),
+            saved_copy.is_none_or(
+                |saved_copy| std::fs::read(saved_copy).expect("kept for people") == bytes
+            ),
             "{name}"
         );
     }
@@ -332,13 +353,17 @@ async fn whatever_bit_rots_nothing_starts_twice_and_every_job_has_one_outcome() 
     let ping = cluster.job("test.ping", vec![]);
     master.offer(&ping, &master.identity);
     cluster.outcome(ping.jid).await;
-    assert_eq!(std::fs::read_to_string(&marks).expect("read"), "0\n1\n2\n3\n", "each started once");
+    assert_eq!(
+        std::fs::read_to_string(&run_log).expect("read"),
+        "0\n1\n2\n3\n",
+        "each started once"
+    );
 
     {
-        let truth = cluster.truth();
-        // A damaged journal may have lost that an older job was settled: then the truth, which
-        // keeps the first outcome, hears of an interruption as well.
-        for outcomes in jobs.iter().map(|jid| &truth.returns[jid]) {
+        let state = cluster.truth();
+        // A damaged journal may have lost the record that an older job was settled. The minion then
+        // also reports that job as interrupted, but the cluster keeps the first outcome.
+        for outcomes in jobs.iter().map(|jid| &state.returns[jid]) {
             assert!(
                 outcomes[1..].iter().all(|(later, _)| later.kind == OutcomeKind::Interrupted),
                 "{outcomes:?}"

@@ -1,4 +1,5 @@
-//! What a minion asks of masters for files, and what it makes of wrong or missing answers.
+//! Tests of how a minion fetches files from the masters, and how it handles wrong or missing
+//! responses.
 
 use parking_lot::Mutex;
 use saltern_sls::Tree as _;
@@ -16,12 +17,13 @@ use std::os::unix::net::UnixListener;
 use std::path::Path;
 use std::sync::Arc;
 
-/// What becomes of the answer to a read.
+/// A hook that can change the parts of a fake master's response to a file read, or fail the read.
 type Fault = fn(&Read, &mut Vec<Part>) -> Result<(), String>;
 
+/// The fault hook that leaves every response intact.
 pub const SOUND: Fault = |_, _| Ok(());
 
-/// Serves one directory of files, and notes what it is asked.
+/// A fake master that serves one directory of files and records the read requests that it receives.
 pub struct Master {
     objects: Vec<(ObjectName, Object)>,
     commit: ObjectId,
@@ -30,6 +32,8 @@ pub struct Master {
 }
 
 impl Master {
+    /// Creates a master that serves `files`, given as name and content, and applies `fault` to each
+    /// response.
     pub fn of(files: &[(&str, &[u8])], fault: Fault) -> Arc<Self> {
         let mut objects = Vec::new();
         let mut dir = Tree::default();
@@ -46,6 +50,7 @@ impl Master {
             dir.entries.insert((*name).into(), Entry { kind: EntryKind::File, id });
         }
 
+        // Wrap the directory in a root and a commit, as in a real revision.
         let files = add(ObjectName::Path(String::new()), dir.to_object());
         let tree = add(ObjectName::Root, Root { files, modes: None }.to_object());
         let commit = add(
@@ -59,10 +64,12 @@ impl Master {
         Revisions { files: [(Environment::base(), self.commit)].into(), ..Revisions::default() }
     }
 
+    /// Returns a file client that reads from this master and keeps its cache in `dir`.
     fn remote(self: &Arc<Self>, dir: &Path, cache_bytes_max: u64) -> Remote {
         Remote::new(self.clone(), Some(self.revisions()), dir, cache_bytes_max)
     }
 
+    /// Returns the read requests received since the last call.
     pub fn take_reads(&self) -> Vec<Read> {
         std::mem::take(&mut self.reads.lock())
     }
@@ -74,6 +81,7 @@ impl Masters for Master {
             panic!("{request:?}")
         };
 
+        // Look up each requested object, and cut out the requested byte range.
         let part = |name: &ObjectName| {
             let name = &if let ObjectName::Path(path) = name {
                 ObjectName::Path(path.trim_matches('/').into())
@@ -89,13 +97,14 @@ impl Masters for Master {
         };
 
         let mut parts = read.objects.iter().map(part).collect();
-        let answered =
+        let result =
             (self.fault)(&read, &mut parts).map(|()| Answer::Files(FileAnswer::Parts(parts)));
         self.reads.lock().push(read);
-        Box::new(|| Ok(Response::Master(answered)))
+        Box::new(|| Ok(Response::Master(result)))
     }
 }
 
+/// Returns 2,000,000 bytes of file content without a repeating pattern.
 pub fn large() -> Vec<u8> {
     (0..500_000u32).flat_map(u32::to_be_bytes).collect()
 }
@@ -103,8 +112,8 @@ pub fn large() -> Vec<u8> {
 #[test]
 fn what_is_lacking_comes_in_one_message_and_an_unchanged_tree_in_none() {
     let dir = tempfile::tempdir().expect("a directory");
-    let asked_for = |last: &[u8]| {
-        let master = Master::of(&[("a", b"1"), ("b", b""), ("c", last)], SOUND);
+    let objects_per_request = |content_of_c: &[u8]| {
+        let master = Master::of(&[("a", b"1"), ("b", b""), ("c", content_of_c)], SOUND);
         let revision =
             master.remote(dir.path(), u64::MAX).revision("base").expect("named").expect("there");
         revision
@@ -113,13 +122,14 @@ fn what_is_lacking_comes_in_one_message_and_an_unchanged_tree_in_none() {
         master.take_reads().iter().map(|read| read.objects.len()).collect::<Vec<_>>()
     };
 
-    assert_eq!(asked_for(b"3"), [1, 1, 1, 3], "commit, root, directory, files");
-    assert!(asked_for(b"3").is_empty());
-    assert_eq!(asked_for(b"4"), [1, 1, 1, 1]);
+    assert_eq!(objects_per_request(b"3"), [1, 1, 1, 3], "commit, root, directory, files");
+    assert!(objects_per_request(b"3").is_empty());
+    assert_eq!(objects_per_request(b"4"), [1, 1, 1, 1]);
 }
 
 #[test]
 fn a_wrong_answer_is_an_error_and_no_absent_file() {
+    // The faults are an error, a missing part, a wrong size and wrong content.
     let faults: [(Fault, &str); 4] = [
         (
             |_, _| Err("no master answered in time".into()),
@@ -142,13 +152,13 @@ fn a_wrong_answer_is_an_error_and_no_absent_file() {
         ),
     ];
 
-    for (fault, says) in faults {
+    for (fault, expected_message) in faults {
         let dir = tempfile::tempdir().expect("a directory");
         let error = Master::of(&[], fault)
             .remote(dir.path(), u64::MAX)
             .read("base", "absent")
-            .expect_err(says);
-        assert!(error.to_string().contains(says), "{error}");
+            .expect_err(expected_message);
+        assert!(error.to_string().contains(expected_message), "{error}");
     }
 }
 
@@ -156,10 +166,10 @@ fn a_wrong_answer_is_an_error_and_no_absent_file() {
 fn the_next_call_continues_a_broken_transfer_also_in_shorter_parts() {
     let dir = tempfile::tempdir().expect("a directory");
     let content = large();
-    let breaks = Master::of(&[("a", &content)], |read, _| {
+    let fails_after_1_mib = Master::of(&[("a", &content)], |read, _| {
         if read.offset < 1 << 20 { Ok(()) } else { Err("gone".into()) }
     });
-    assert!(breaks.remote(dir.path(), u64::MAX).read("base", "a").is_err());
+    assert!(fails_after_1_mib.remote(dir.path(), u64::MAX).read("base", "a").is_err());
 
     let slow = Master::of(&[("a", &content)], |_, parts| {
         parts[0].body.truncate(50_000);
@@ -179,10 +189,12 @@ fn calls_share_the_cache_and_none_removes_what_another_one_uses() {
     let master = Master::of(&[("a", &content), ("b", b"small")], SOUND);
     master.remote(dir.path(), u64::MAX).file("base", "b").expect("fetched");
 
-    // It adds nothing itself.
+    // This client allows a cache of zero bytes. It uses the cached file `b` and adds nothing
+    // itself.
     let first = master.remote(dir.path(), 0);
     let in_use = first.file("base", "b").expect("fetched").expect("there");
 
+    // Four more clients read the large file at once. Its last part must be fetched only once.
     std::thread::scope(|scope| {
         for _ in 0..4 {
             scope.spawn(|| {
@@ -203,6 +215,7 @@ fn calls_share_the_cache_and_none_removes_what_another_one_uses() {
         1
     );
 
+    // The file `b` is evicted only when the last client is dropped.
     assert!(in_use.exists());
     drop(first);
     assert!(!in_use.exists(), "the last call keeps the bound");
@@ -230,15 +243,16 @@ fn a_file_begins_with_a_small_part_and_parts_grow_on_a_fast_link() {
 
 #[test]
 fn the_next_agent_gets_no_call_that_might_act_twice() {
-    let at_a_dying_agent = |function: &str, argument: &str| {
+    // The fake agent closes the first connection without a response, and serves the second.
+    let call_dying_agent = |function: &str, argument: &str| {
         let dir = tempfile::tempdir().expect("a directory");
         let listener = UnixListener::bind(dir.path().join("agent.sock")).expect("a socket");
         std::thread::spawn(move || {
-            for answer in [Vec::new(), saltern_wire::encode(&Response::Agent(Ok(true.into())))] {
+            for response in [Vec::new(), saltern_wire::encode(&Response::Agent(Ok(true.into())))] {
                 let (mut stream, _) = listener.accept().expect("a call");
                 stream
                     .read_to_end(&mut Vec::new())
-                    .and_then(|_| stream.write_all(&answer))
+                    .and_then(|_| stream.write_all(&response))
                     .expect("answered");
             }
         });
@@ -251,15 +265,17 @@ fn the_next_agent_gets_no_call_that_might_act_twice() {
         Socket::of(dir.path()).call_agent(call)
     };
 
+    // Idempotent calls are retried and succeed.
     for (function, argument) in
         [("mine.get", "*"), ("mine.send", "network.ip_addrs"), ("mine.delete", "a")]
     {
-        assert_eq!(at_a_dying_agent(function, argument), Ok(true.into()), "{function}");
+        assert_eq!(call_dying_agent(function, argument), Ok(true.into()), "{function}");
     }
 
+    // Calls that could take effect twice are not retried.
     for (function, argument) in [("mine.send", "cmd.run"), ("mine.update", "")] {
         assert!(
-            at_a_dying_agent(function, argument)
+            call_dying_agent(function, argument)
                 .expect_err(function)
                 .contains("may or may not have run")
         );

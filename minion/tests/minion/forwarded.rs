@@ -1,5 +1,5 @@
-//! A minion that cannot reach the masters' own addresses, only a gateway with forwarded ports or a
-//! load balancer.
+//! Tests of a minion that cannot reach the masters' own addresses, but only a gateway with
+//! forwarded ports or a load balancer.
 
 use crate::common::{Cluster, Master};
 use parking_lot::Mutex;
@@ -15,8 +15,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The minion's network. `gw:N4506` and `gw:N4505` lead to master N, `lb` is a round-robin
-/// balancer, and all else is dropped.
+/// A transport that simulates the network of a minion outside the masters' network. The ports
+/// `gw:N4506` and `gw:N4505` are forwarded to master N, and `lb` is a round-robin load balancer.
+/// Connections to any other address time out.
 struct Outside {
     inner: Arc<dyn Transport>,
     state: Mutex<OutsideState>,
@@ -26,15 +27,17 @@ struct Outside {
 struct OutsideState {
     /// The masters that the balancer chooses from.
     pool: Vec<u16>,
-    /// How many connections the balancer has had on each port.
+    /// The round-robin position of the load balancer on each port.
     turns: BTreeMap<u16, usize>,
-    /// Whether a firewall drops connections to fan-outs.
+    /// Whether a firewall drops connections to the masters' broadcast (fan-out) ports.
     drops_fanout: bool,
     /// The addresses at which a session was dialled, in order.
     dialled: Vec<Address>,
 }
 
 impl Outside {
+    /// Returns the master address to which `address` is forwarded, or `None` if the connection is
+    /// dropped.
     fn destination(&self, address: &Address) -> Option<Address> {
         let mut state = self.state.lock();
         let port = address.port() % 10_000;
@@ -50,6 +53,8 @@ impl Outside {
         Some(Address::new(format!("m{master}"), port))
     }
 
+    /// Returns the master address to which `address` is forwarded. If the connection is dropped,
+    /// waits five seconds and fails with a timeout.
     async fn forward(&self, address: &Address) -> Result<Address, TransportError> {
         if let Some(destination) = self.destination(address) {
             return Ok(destination);
@@ -83,7 +88,7 @@ impl Transport for Outside {
     }
 }
 
-/// Three masters, and the network and data directory of one minion.
+/// A test fixture with three masters, and the forwarding network and data directory of one minion.
 struct Scene {
     cluster: Cluster,
     masters: Vec<Master>,
@@ -104,7 +109,8 @@ impl Scene {
         Self { cluster, masters, outside, dir: tempfile::tempdir().expect("a directory") }
     }
 
-    /// Starts the minion with these addresses. Each fan-out is one port below its session.
+    /// Starts the minion with `addresses` as its masters. The broadcast port for each address is
+    /// its session port minus one.
     fn start(&self, addresses: &[&str], standby: bool) -> AgentHandle {
         let mut config = self.cluster.config(self.dir.path(), &[]);
         config.masters = addresses.iter().map(|text| text.parse().expect("an address")).collect();
@@ -131,13 +137,15 @@ impl Scene {
         self.outside.state.lock().pool.retain(|master| u64::from(*master) != id.0);
     }
 
-    /// Checks that a job which `master` publishes only on its fan-out returns.
+    /// Asserts that the minion runs a job that `master` sends only by broadcast.
     async fn assert_fanout_works(&mut self, master: MasterId) {
         let job = self.cluster.job("test.ping", vec![]);
         self.master(master).publish(&job, &self.masters[0].identity);
         assert!(self.cluster.outcome(job.jid).await.success);
     }
 
+    /// Counts the minion's attempts to connect to the masters' own addresses, which it cannot
+    /// reach.
     fn dials_of_own_addresses(&self) -> usize {
         self.outside
             .state
@@ -149,10 +157,11 @@ impl Scene {
     }
 }
 
-/// Waits, on the paused clock, until the minion gets jobs from a master and its status fits.
-async fn wait(minion: &AgentHandle, seconds: u64, fits: impl Fn(&Status) -> bool) -> Status {
-    let wait =
-        minion.wait_for(|status| status.subscribed && status.attached.is_some() && fits(status));
+/// Waits until the minion is attached to a master, is subscribed and has a status that satisfies
+/// `predicate`. Returns that status, or panics after `seconds` on the paused clock.
+async fn wait(minion: &AgentHandle, seconds: u64, predicate: impl Fn(&Status) -> bool) -> Status {
+    let wait = minion
+        .wait_for(|status| status.subscribed && status.attached.is_some() && predicate(status));
     let status = tokio::time::timeout(Duration::from_secs(seconds), wait).await;
     status
         .unwrap_or_else(|_| panic!("not within {seconds} s: {:?}", minion.status()))
@@ -170,23 +179,25 @@ fn standby(status: &Status) -> Option<MasterId> {
 #[tokio::test(start_paused = true)]
 async fn the_standby_session_is_with_another_master_and_takes_over() {
     for addresses in [GATEWAY.as_slice(), &BALANCER] {
-        let mut scene = Scene::new().await;
-        let minion = scene.start(addresses, true);
+        let mut fixture = Scene::new().await;
+        let minion = fixture.start(addresses, true);
         let before = wait(&minion, 11, |status| status.standby.is_some()).await;
         assert_ne!(standby(&before), Some(primary(&before)));
-        scene.assert_fanout_works(primary(&before)).await;
+        fixture.assert_fanout_works(primary(&before)).await;
 
-        scene.kill(primary(&before));
+        fixture.kill(primary(&before));
 
+        // The standby takes over within a second. The minion then opens a new standby with the
+        // third master.
         let after = wait(&minion, 1, |status| Some(primary(status)) == standby(&before)).await;
         tokio::time::sleep(Duration::from_secs(5)).await;
-        scene.assert_fanout_works(primary(&after)).await;
+        fixture.assert_fanout_works(primary(&after)).await;
         let again = wait(&minion, 30, |status| status.standby.is_some()).await;
         assert_eq!(
             BTreeSet::from([Some(primary(&before)), Some(primary(&again)), standby(&again)]).len(),
             3
         );
-        assert_eq!(scene.dials_of_own_addresses(), 0, "{addresses:?}");
+        assert_eq!(fixture.dials_of_own_addresses(), 0, "{addresses:?}");
         minion.stop().await;
     }
 }
@@ -194,17 +205,17 @@ async fn the_standby_session_is_with_another_master_and_takes_over() {
 #[tokio::test(start_paused = true)]
 async fn failover_and_restart_do_not_wait_for_the_masters_own_addresses() {
     for addresses in [GATEWAY.as_slice(), &BALANCER] {
-        let scene = Scene::new().await;
-        let minion = scene.start(addresses, false);
+        let fixture = Scene::new().await;
+        let minion = fixture.start(addresses, false);
         let first = primary(&wait(&minion, 1, |_| true).await);
 
-        scene.kill(first);
+        fixture.kill(first);
         wait(&minion, 1, |status| primary(status) != first).await;
         minion.stop().await;
 
-        let minion = scene.start(addresses, false);
+        let minion = fixture.start(addresses, false);
         wait(&minion, 1, |_| true).await;
-        assert_eq!(scene.dials_of_own_addresses(), 0, "{addresses:?}");
+        assert_eq!(fixture.dials_of_own_addresses(), 0, "{addresses:?}");
         minion.stop().await;
     }
 }
@@ -212,14 +223,14 @@ async fn failover_and_restart_do_not_wait_for_the_masters_own_addresses() {
 #[tokio::test(start_paused = true)]
 async fn a_move_reaches_the_named_master_and_a_drain_any_other() {
     for addresses in [GATEWAY.as_slice(), &BALANCER] {
-        let scene = Scene::new().await;
-        let minion = scene.start(addresses, false);
+        let fixture = Scene::new().await;
+        let minion = fixture.start(addresses, false);
         let mut current = primary(&wait(&minion, 1, |_| true).await);
 
         for to in [Some(3), Some(1), Some(2), Some(1), None] {
             let to = to.map(MasterId);
             let reason = if to.is_some() { MoveReason::Asked } else { MoveReason::Drain };
-            scene.master(current).tell(ToMinion::Move { to, reason, within_ms: 10_000 });
+            fixture.master(current).tell(ToMinion::Move { to, reason, within_ms: 10_000 });
             let arrived =
                 |status: &Status| to.map_or(primary(status) != current, |to| primary(status) == to);
             current = primary(&wait(&minion, 1, arrived).await);
@@ -230,17 +241,18 @@ async fn a_move_reaches_the_named_master_and_a_drain_any_other() {
 
 #[tokio::test(start_paused = true)]
 async fn addresses_that_failed_while_their_masters_were_down_are_tried_again() {
-    let mut scene = Scene::new().await;
-    scene.masters.iter().for_each(Master::kill);
-    let minion = scene.start(&GATEWAY, false);
+    let mut fixture = Scene::new().await;
+    fixture.masters.iter().for_each(Master::kill);
+    let minion = fixture.start(&GATEWAY, false);
     tokio::time::sleep(Duration::from_secs(20)).await;
-    scene.masters[0] = scene.cluster.master(1).await;
+    fixture.masters[0] = fixture.cluster.master(1).await;
     wait(&minion, 6, |_| true).await;
 
-    // Master 2 stays down, and the minion cannot know which of the two untested addresses is its.
-    scene.masters[2] = scene.cluster.master(3).await;
+    // Master 2 stays down. The minion cannot know which of its two untested addresses leads to
+    // master 3.
+    fixture.masters[2] = fixture.cluster.master(3).await;
     let to = Some(MasterId(3));
-    scene.masters[0].tell(ToMinion::Move { to, reason: MoveReason::Asked, within_ms: 10_000 });
+    fixture.masters[0].tell(ToMinion::Move { to, reason: MoveReason::Asked, within_ms: 10_000 });
 
     wait(&minion, 1, |status| Some(primary(status)) == to).await;
     minion.stop().await;
@@ -248,54 +260,59 @@ async fn addresses_that_failed_while_their_masters_were_down_are_tried_again() {
 
 #[tokio::test(start_paused = true)]
 async fn a_minion_without_a_fanout_keeps_its_session_and_subscribes_once_it_can() {
-    let mut scene = Scene::new().await;
-    scene.outside.state.lock().drops_fanout = true;
-    let minion = scene.start(&GATEWAY, true);
+    let mut fixture = Scene::new().await;
+    fixture.outside.state.lock().drops_fanout = true;
+    let minion = fixture.start(&GATEWAY, true);
     let before = wait(&minion, 30, |status| status.standby.is_some()).await;
-    assert!(scene.cluster.truth().fanout_error.as_ref().is_some_and(|error| error.contains("gw:")));
+    assert!(
+        fixture.cluster.truth().fanout_error.as_ref().is_some_and(|error| error.contains("gw:"))
+    );
 
+    // The minion stays with its master for ten minutes, without broadcasts.
     tokio::time::sleep(Duration::from_secs(600)).await;
     assert_eq!(minion.status(), before);
 
-    // A move needs no fan-out either.
+    // Moving to another master works without broadcasts too.
     let to = standby(&before);
-    scene.master(primary(&before)).tell(ToMinion::Move {
+    fixture.master(primary(&before)).tell(ToMinion::Move {
         to,
         reason: MoveReason::Asked,
         within_ms: 10_000,
     });
     let moved = wait(&minion, 10, |status| Some(primary(status)) == to).await;
 
-    scene.outside.state.lock().drops_fanout = false;
-    scene
+    // Once the firewall opens, the minion subscribes without reconnecting.
+    fixture.outside.state.lock().drops_fanout = false;
+    fixture
         .cluster
-        .until("the subscription", |truth| truth.fanout_error.is_none().then_some(()))
+        .until("the subscription", |state| state.fanout_error.is_none().then_some(()))
         .await;
-    scene.assert_fanout_works(primary(&moved)).await;
+    fixture.assert_fanout_works(primary(&moved)).await;
     assert_eq!(minion.status().attempts, 1);
     minion.stop().await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_minion_with_one_forwarded_master_stays_and_seldom_looks_for_the_others() {
-    let mut scene = Scene::new().await;
-    let minion = scene.start(&GATEWAY[..1], true);
+    let mut fixture = Scene::new().await;
+    let minion = fixture.start(&GATEWAY[..1], true);
     wait(&minion, 1, |_| true).await;
 
+    // Count the connection attempts in the second half hour.
     tokio::time::sleep(Duration::from_secs(1_800)).await;
-    let dials = scene.outside.state.lock().dialled.len();
+    let dials = fixture.outside.state.lock().dialled.len();
     tokio::time::sleep(Duration::from_secs(1_800)).await;
 
-    let dials = scene.outside.state.lock().dialled.len() - dials;
+    let dials = fixture.outside.state.lock().dialled.len() - dials;
     assert!(dials <= 70, "{dials} dials in half an hour");
     assert_eq!((minion.status().attempts, minion.status().standby), (1, None));
-    scene.assert_fanout_works(MasterId(1)).await;
+    fixture.assert_fanout_works(MasterId(1)).await;
 
-    // While its master is down, the unreachable addresses delay its return by one dial timeout at
-    // most.
-    scene.master(MasterId(1)).kill();
+    // After its master was down, the unreachable addresses delay the minion's reconnection by at
+    // most one dial timeout.
+    fixture.master(MasterId(1)).kill();
     tokio::time::sleep(Duration::from_secs(120)).await;
-    scene.masters[0] = scene.cluster.master(1).await;
+    fixture.masters[0] = fixture.cluster.master(1).await;
     wait(&minion, 11, |_| true).await;
     minion.stop().await;
 }

@@ -1,4 +1,5 @@
-//! Tests of a real minion process on loopback, and of kill -9 in the middle of its jobs.
+//! Tests that run a real minion process over loopback, mostly to kill it with SIGKILL in the middle
+//! of its jobs.
 
 use crate::common::Cluster;
 use rustix::process::{Pid, Resource, Rlimit, Signal, getrlimit, kill_process, prlimit};
@@ -14,7 +15,7 @@ use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A minion process; ended with the test.
+/// A running minion process, which is killed when this value is dropped.
 struct Process(Child);
 
 impl Process {
@@ -22,7 +23,8 @@ impl Process {
         Self::start_with(cluster, root, "")
     }
 
-    /// Starts one whose processes have these faults.
+    /// Starts a minion process with its files in `root`. `faults` is the value of `SALTERN_FAULTS`,
+    /// which injects faults into the minion and its job supervisors.
     fn start_with(cluster: &Cluster, root: &Path, faults: &str) -> Self {
         let config = cluster.config(root, &[1]);
         let yaml = format!(
@@ -51,7 +53,8 @@ impl Process {
         self.0.wait().expect("reaped");
     }
 
-    /// Memory that is its own and not the program's file, in bytes.
+    /// Returns the process's anonymous resident memory in bytes, which excludes the pages of the
+    /// program file.
     fn memory(&self) -> u64 {
         let status =
             std::fs::read_to_string(format!("/proc/{}/status", self.0.id())).expect("running");
@@ -67,19 +70,21 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        // It may have ended already.
+        // The process may have exited already.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
 }
 
+/// Returns the PID of the supervisor process of job `jid`, or `None` if the job has not started.
 fn supervisor_of(root: &Path, jid: JobId) -> Option<Pid> {
     let dir = Directory::at(Arc::new(SystemDisk), root.join("data"));
     let work: Work = decode(&SystemDisk.read(&dir.job_started(jid), 1 << 20).ok()??).ok()?;
     Pid::from_raw(i32::try_from(work.pid).ok()?)
 }
 
-/// Offers a ping until it is answered: the minion is attached, accepted and works.
+/// Offers a ping job repeatedly until the minion returns it, which shows that the minion is
+/// attached and accepted. Panics after 30 seconds.
 async fn answers(cluster: &mut Cluster, master: &crate::common::Master) {
     let ping = cluster.job("test.ping", vec![]);
     for _ in 0..600 {
@@ -99,11 +104,13 @@ async fn kill_9_of_the_minion_starts_nothing_twice_and_loses_nothing() {
     let root = tempfile::tempdir().expect("a directory");
     let mut minion = Process::start(&cluster, root.path());
     answers(&mut cluster, &master).await;
-    let marks = root.path().join("marks");
+
+    // Start two jobs. The first blocks until the file `gate` exists, and the second sleeps.
+    let run_log = root.path().join("marks");
     let gate = root.path().join("gate");
     let command = format!(
         "echo start >> {}; while [ ! -e {} ]; do sleep 0.02; done; echo end",
-        marks.display(),
+        run_log.display(),
         gate.display()
     );
     let survives = cluster.job("cmd.run", vec![json!(command)]);
@@ -113,17 +120,21 @@ async fn kill_9_of_the_minion_starts_nothing_twice_and_loses_nothing() {
         master.offer(job, &master.identity);
     }
 
-    cluster.until("both accepted", |truth| (truth.accepted.len() == 2).then_some(())).await;
+    cluster.until("both accepted", |state| (state.accepted.len() == 2).then_some(())).await;
     cluster
         .until("both started", |_| {
-            (marks.exists() && supervisor_of(root.path(), dies.jid).is_some()).then_some(())
+            (run_log.exists() && supervisor_of(root.path(), dies.jid).is_some()).then_some(())
         })
         .await;
+
+    // Kill the minion and the second job's supervisor, and let the first job finish.
     minion.kill_9();
     kill_process(supervisor_of(root.path(), dies.jid).expect("started"), Signal::KILL)
         .expect("ours");
     std::fs::write(&gate, "").expect("written");
-    let mut again = Process::start(&cluster, root.path());
+
+    // Restart the minion and offer both jobs again.
+    let mut restarted = Process::start(&cluster, root.path());
     answers(&mut cluster, &master).await;
     for job in [&survives, &dies] {
         master.offer(job, &master.identity);
@@ -133,23 +144,26 @@ async fn kill_9_of_the_minion_starts_nothing_twice_and_loses_nothing() {
     assert_eq!((outcome.kind, outcome.value), (OutcomeKind::Finished, json!("end")));
     assert_eq!(cluster.outcome(dies.jid).await.kind, OutcomeKind::Interrupted);
 
-    again.kill_9();
+    // Another restart neither runs a job again nor produces a second outcome.
+    restarted.kill_9();
     let _third = Process::start(&cluster, root.path());
     answers(&mut cluster, &master).await;
-    assert_eq!(std::fs::read_to_string(&marks).expect("read"), "start\n", "started once");
+    assert_eq!(std::fs::read_to_string(&run_log).expect("read"), "start\n", "started once");
 
-    let truth = cluster.truth();
+    let state = cluster.truth();
     assert!(
-        [&survives, &dies].iter().all(|job| truth.returns[&job.jid].len() == 1),
+        [&survives, &dies].iter().all(|job| state.returns[&job.jid].len() == 1),
         "one outcome each"
     );
 }
 
-/// What a death at a fault point leaves: whether the outcome has to be `Interrupted`, and how often
-/// the job ran.
+/// A test case for a crash at one fault point, with the results that are allowed afterwards.
 struct Death {
+    /// The name of the fault point at which the process aborts.
     point: &'static str,
+    /// The allowed kinds of the job's outcome.
     kinds: &'static [OutcomeKind],
+    /// The allowed numbers of times that the job's command ran.
     runs: &'static [usize],
 }
 
@@ -166,12 +180,12 @@ async fn a_minion_or_supervisor_that_dies_at_any_step_of_a_job_starts_it_once_at
  {
     use OutcomeKind::{Finished, Interrupted};
 
-    let deaths = [
-        // The job is not in the journal yet: it is offered again and runs.
+    let cases = [
+        // The job is not in the journal yet, so it runs when it is offered again.
         death("journal.append.before", &[Finished], &[1]),
         death("journal.append.after", &[Interrupted], &[0]),
         death("job.start.before", &[Interrupted], &[0]),
-        // The supervisor may have got its work before its agent died.
+        // The supervisor may have received the job before the agent died.
         death("job.start.after", &[Finished, Interrupted], &[0, 1]),
         death("job.accept.after", &[Finished, Interrupted], &[0, 1]),
         death("job.run.before", &[Interrupted], &[0]),
@@ -185,20 +199,21 @@ async fn a_minion_or_supervisor_that_dies_at_any_step_of_a_job_starts_it_once_at
 
     let mut cluster = Cluster::on_loopback(&[1]);
     let master = cluster.master(1).await;
-    for Death { point, kinds, runs } in deaths {
+    for Death { point, kinds, runs } in cases {
         let root = tempfile::tempdir().expect("a directory");
-        let marks = root.path().join("marks");
+        let run_log = root.path().join("marks");
 
+        // Offer a job until the process aborts at the fault point.
         let mut minion = Process::start_with(&cluster, root.path(), &format!("{point}=abort"));
         let job = cluster
-            .job("cmd.run", vec![json!(format!("echo run >> {}; echo done", marks.display()))]);
+            .job("cmd.run", vec![json!(format!("echo run >> {}; echo done", run_log.display()))]);
         let mut died = false;
         for _ in 0..600 {
             master.offer(&job, &master.identity);
             tokio::time::sleep(Duration::from_millis(50)).await;
 
-            // Who dies is the agent, or its supervisor: then the agent lives and tells what it
-            // left.
+            // Either the agent has exited, or the job's supervisor has crashed and the agent has
+            // reported an outcome.
             died = minion.0.try_wait().expect("ours").is_some()
                 || cluster.truth().returns.contains_key(&job.jid);
             if died {
@@ -207,15 +222,17 @@ async fn a_minion_or_supervisor_that_dies_at_any_step_of_a_job_starts_it_once_at
         }
 
         assert!(died, "{point}: nothing died");
+
+        // Restart without faults and offer the job again.
         minion.kill_9();
-        let _again = Process::start(&cluster, root.path());
+        let _restarted = Process::start(&cluster, root.path());
         answers(&mut cluster, &master).await;
         master.offer(&job, &master.identity);
         let outcome = cluster.outcome(job.jid).await;
         answers(&mut cluster, &master).await;
         assert!(kinds.contains(&outcome.kind), "{point}: {outcome:?}");
 
-        let ran = std::fs::read_to_string(&marks).unwrap_or_default().lines().count();
+        let ran = std::fs::read_to_string(&run_log).unwrap_or_default().lines().count();
         assert!(runs.contains(&ran), "{point}: ran {ran} times");
         assert_eq!(cluster.truth().returns[&job.jid].len(), 1, "{point}: one outcome");
     }
@@ -231,8 +248,9 @@ async fn a_minion_without_file_descriptors_refuses_jobs_by_name_and_recovers_by_
     let pid = Pid::from_raw(i32::try_from(minion.0.id()).expect("a pid"));
     let before = getrlimit(Resource::Nofile);
 
-    // The limit is for numbers, not for how many there are: from the lowest free one on, what is
-    // open stays open and nothing else can be opened. Some are taken for a moment only.
+    // The limit applies to descriptor numbers, not to their count. Setting it to the lowest free
+    // number keeps the open files open and prevents opening more. Some descriptors are in use only
+    // briefly, so sample repeatedly.
     let is_free =
         |number: &u64| !Path::new(&format!("/proc/{}/fd/{number}", minion.0.id())).exists();
     let mut lowest = u64::MAX;
@@ -241,14 +259,16 @@ async fn a_minion_without_file_descriptors_refuses_jobs_by_name_and_recovers_by_
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
 
+    // With the limit in place, a job fails with the reason.
     prlimit(pid, Resource::Nofile, Rlimit { current: Some(lowest), ..before }).expect("ours");
     let refused =
         cluster.job("cmd.run", vec![json!(format!("echo run >> {}/marks", root.path().display()))]);
     master.offer(&refused, &master.identity);
     let outcome = cluster.outcome(refused.jid).await;
-    let told = outcome.value.to_string();
-    assert!(!outcome.success && told.contains("Too many open files"), "{outcome:?}");
+    let message = outcome.value.to_string();
+    assert!(!outcome.success && message.contains("Too many open files"), "{outcome:?}");
 
+    // The minion still responds to pings, and runs new jobs once the limit is restored.
     answers(&mut cluster, &master).await;
     prlimit(pid, Resource::Nofile, before).expect("ours");
     let taken = cluster.job("cmd.run", vec![json!("echo done")]);
@@ -269,9 +289,9 @@ async fn an_idle_minion_is_small() {
     let minion = Process::start(&cluster, root.path());
     answers(&mut cluster, &master).await;
 
-    // A release build is to have 12 MiB with its program, which `ops/bench fleet` measures. How
-    // many pages of a program without optimisation are resident says nothing about it; what it
-    // holds by itself does.
+    // A release build should use at most 12 MiB including its code, which `ops/bench fleet`
+    // measures. The code size of an unoptimised build is not comparable, so check only the
+    // anonymous memory.
     let memory = minion.memory();
     println!("an idle minion holds {} KiB", memory / 1024);
     assert!(memory < 6 * 1024 * 1024, "{memory} bytes");
@@ -289,18 +309,21 @@ async fn a_state_run_goes_on_through_kill_9_and_restart_of_the_minion() {
     let mut minion = Process::start(&cluster, root.path());
     answers(&mut cluster, &master).await;
 
-    for (function, argument, says) in [
+    // These calls fail: the fake master serves no files, and `mine.send` cannot call
+    // `pillar.items`.
+    for (function, argument, expected_message) in [
         ("state.apply", "a", "this master has no files"),
         ("mine.send", "pillar.items", "runs only as a job or call of its own"),
     ] {
         let job = cluster.job(function, vec![json!(argument)]);
         master.offer(&job, &master.identity);
         let value = cluster.outcome(job.jid).await.value;
-        assert!(value.to_string().contains(says), "{value}");
+        assert!(value.to_string().contains(expected_message), "{value}");
     }
 
     minion.kill_9();
 
+    // Switch to a local state tree, whose first state blocks until the file `gate` exists.
     std::fs::create_dir(root.path().join("minion.d")).expect("made");
     write(
         "minion.d/a.yaml",
@@ -310,16 +333,18 @@ async fn a_state_run_goes_on_through_kill_9_and_restart_of_the_minion() {
          grains: {role: web}",
     );
 
-    let waits =
+    let blocking_state =
         "echo first >> TMP/log; while [ -e TMP -a ! -e TMP/gate ]; do sleep 0.02; done: cmd.run\n";
-    write("a.sls", &[waits, "echo {{ grains.role }} >> TMP/log: cmd.run\n"].concat());
+    write("a.sls", &[blocking_state, "echo {{ grains.role }} >> TMP/log: cmd.run\n"].concat());
     let mut minion = Process::start(&cluster, root.path());
     answers(&mut cluster, &master).await;
     let job = cluster.job("state.apply", vec![json!("a")]);
     master.offer(&job, &master.identity);
     cluster.until("the first state", |_| root.path().join("log").exists().then_some(())).await;
+
+    // Kill and restart the minion during the first state. The run completes exactly once.
     minion.kill_9();
-    let _again = Process::start(&cluster, root.path());
+    let _restarted = Process::start(&cluster, root.path());
     answers(&mut cluster, &master).await;
     master.offer(&job, &master.identity);
     write("gate", "");
@@ -331,12 +356,13 @@ async fn a_state_run_goes_on_through_kill_9_and_restart_of_the_minion() {
     );
     assert_eq!(std::fs::read_to_string(root.path().join("log")).expect("read"), "first\nweb\n");
 
+    // A pillar error gives its location, but does not leak the content of the file.
     write("top.sls", "base: !hunter2 x");
     let job = cluster.job("pillar.ls", vec![]);
     master.offer(&job, &master.identity);
-    let said = cluster.outcome(job.jid).await.value.to_string();
+    let output = cluster.outcome(job.jid).await.value.to_string();
     assert!(
-        said.contains("top.sls:1") && !said.contains("hunter2"),
-        "a job tells only where its pillar is wrong: {said}"
+        output.contains("top.sls:1") && !output.contains("hunter2"),
+        "a job tells only where its pillar is wrong: {output}"
     );
 }

@@ -1,4 +1,4 @@
-//! Tests of masters that accept a minion, answer its pings, and are of no use otherwise.
+//! Tests of masters that accept a minion and respond to its pings, but are otherwise unusable.
 
 use crate::common::{Cluster, Lame, Master};
 use saltern_minion::{AgentHandle, Status};
@@ -6,25 +6,36 @@ use saltern_wire::MasterId;
 use serde_json::json;
 use std::time::Duration;
 
-/// Waits until the minion listens to the fan-out of a master that fits, and gives its number.
-async fn listens(minion: &AgentHandle, wanted: impl Fn(MasterId) -> bool, within: u64) -> MasterId {
-    let fits = |status: &Status| {
-        status.attached.as_ref().filter(|at| status.subscribed && wanted(at.master)).is_some()
+/// Waits until the minion is subscribed to the broadcasts of a master that satisfies `predicate`,
+/// and returns that master's id. Panics after `timeout_seconds`.
+async fn listens(
+    minion: &AgentHandle,
+    predicate: impl Fn(MasterId) -> bool,
+    timeout_seconds: u64,
+) -> MasterId {
+    let is_subscribed = |status: &Status| {
+        status
+            .attached
+            .as_ref()
+            .filter(|attached| status.subscribed && predicate(attached.master))
+            .is_some()
     };
-    let wait = tokio::time::timeout(Duration::from_secs(within), minion.wait_for(fits));
+    let wait =
+        tokio::time::timeout(Duration::from_secs(timeout_seconds), minion.wait_for(is_subscribed));
     wait.await.expect("in time").expect("running").attached.expect("attached").master
 }
 
-/// Attaches a minion to one of two masters, makes that one lame, and gives it back.
+/// Attaches a minion to one of two masters, and then gives that master `fault`. Returns the
+/// cluster, both masters, the minion and the id of the faulty master.
 async fn attached_to_a_lame_one(
-    lame: Lame,
+    fault: Lame,
     dir: &std::path::Path,
 ) -> (Cluster, [Master; 2], AgentHandle, MasterId) {
     let cluster = Cluster::new(&[1, 2]);
     let masters = [cluster.master(1).await, cluster.master(2).await];
     let minion = cluster.minion(cluster.config(dir, &[1, 2]));
     let first = listens(&minion, |_| true, 30).await;
-    cluster.truth().lame.insert(first, lame);
+    cluster.truth().lame.insert(first, fault);
     (cluster, masters, minion, first)
 }
 
@@ -54,9 +65,10 @@ async fn a_minion_stays_while_no_master_has_a_quorum_and_works_once_one_has() {
         cluster.truth().attaches - before
     );
 
-    let now = minion.status().attached.expect("attached").master;
+    // A job's outcome waits until the quorum is back.
+    let current_master = minion.status().attached.expect("attached").master;
     let job = cluster.job("test.sleep", vec![json!(0)]);
-    masters[usize::from(now == MasterId(2))].offer(&job, &masters[0].identity);
+    masters[usize::from(current_master == MasterId(2))].offer(&job, &masters[0].identity);
     minion.wait_for(|status| status.waiting == 1).await.expect("its outcome waits");
     cluster.truth().lame.clear();
     assert!(cluster.outcome(job.jid).await.success);
@@ -68,7 +80,7 @@ async fn a_minion_stays_while_no_master_has_a_quorum_and_works_once_one_has() {
 
 #[tokio::test(start_paused = true)]
 async fn a_master_that_says_or_grants_nothing_is_left() {
-    for lame in [Lame::Mute, Lame::NoGrant] {
+    for fault in [Lame::Mute, Lame::NoGrant] {
         let cluster = Cluster::new(&[1, 2]);
         let dir = tempfile::tempdir().expect("a directory");
         let _masters = [cluster.master(1).await, cluster.master(2).await];
@@ -77,8 +89,9 @@ async fn a_master_that_says_or_grants_nothing_is_left() {
         let first = first.attached.expect("attached").master;
         minion.stop().await;
 
-        // Its choice does not depend on the run: it comes back to the same one.
-        cluster.truth().lame.insert(first, lame);
+        // The minion's choice of master is deterministic, so it returns to the same master after a
+        // restart.
+        cluster.truth().lame.insert(first, fault);
         let minion = cluster.minion(cluster.config(dir.path(), &[1, 2]));
         let status = minion.wait_for(|status| status.attached.is_some()).await.expect("running");
         assert_eq!(status.attached.expect("attached").master, first);
@@ -90,17 +103,17 @@ async fn a_master_that_says_or_grants_nothing_is_left() {
 
 #[tokio::test(start_paused = true)]
 async fn a_master_that_takes_no_call_is_left_and_the_outcome_goes_through_another() {
-    for lame in [Lame::Busy, Lame::Deaf] {
+    for fault in [Lame::Busy, Lame::Deaf] {
         let dir = tempfile::tempdir().expect("a directory");
-        let (mut cluster, masters, minion, first) = attached_to_a_lame_one(lame, dir.path()).await;
+        let (mut cluster, masters, minion, first) = attached_to_a_lame_one(fault, dir.path()).await;
         let job = cluster.job("test.sleep", vec![json!(0)]);
         masters[usize::from(first == MasterId(2))].offer(&job, &masters[0].identity);
         listens(&minion, |master| master != first, 45).await;
-        assert!(cluster.outcome(job.jid).await.success, "{lame:?}");
+        assert!(cluster.outcome(job.jid).await.success, "{fault:?}");
 
         let returns = cluster.truth().returns[&job.jid].clone();
-        assert_eq!(returns.len(), 1, "{lame:?}");
-        assert_ne!(returns[0].1, first, "{lame:?}");
+        assert_eq!(returns.len(), 1, "{fault:?}");
+        assert_ne!(returns[0].1, first, "{fault:?}");
         minion.stop().await;
     }
 }

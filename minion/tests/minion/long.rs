@@ -1,5 +1,5 @@
-//! The state engine against a running stock Salt, on public trees and random requisites, and on a
-//! throwaway machine.
+//! Slow tests of the state engine. They compare it with a running stock Salt on public state trees
+//! and on random requisites, and run it on a throwaway machine.
 
 use crate::states::side::{answer, difference, is_refusal, list, reference, text};
 use proptest::collection::vec;
@@ -12,7 +12,8 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-/// Where a tree has its pillar for tests, the best first.
+/// The paths at which a state tree may keep its test pillar, in order of preference. `NAME` is
+/// replaced by the formula's name.
 const PILLARS: [&str; 5] = [
     "test/salt/pillar/default.sls",
     "test/salt/pillar/NAME.sls",
@@ -21,7 +22,7 @@ const PILLARS: [&str; 5] = [
     ".travis/test_pillars",
 ];
 
-/// Stock Salt's answers, in order.
+/// Sends the JSON `questions` to stock Salt and returns its answers in the same order.
 fn ask_salt(questions: &[Value]) -> Vec<Value> {
     assert!(
         Command::new(reference("setup")).stdout(Stdio::null()).status().expect("runs").success(),
@@ -40,12 +41,12 @@ fn ask_salt(questions: &[Value]) -> Vec<Value> {
     answers
 }
 
-/// How the answers to one kind of question came out.
+/// The results of comparing our answers with Salt's for one kind of question.
 #[derive(Default)]
 struct Tally {
     equal: usize,
     refused_by_both: usize,
-    /// Refused here by name, since they need Python.
+    /// The number of inputs that our engine explicitly refuses because they need a Python renderer.
     python: usize,
     different: Vec<String>,
 }
@@ -67,16 +68,19 @@ impl Tally {
     }
 }
 
-/// One formula names its backups by the second in which it is rendered.
+/// Removes the timestamps from backup file names in `answer`. One formula names its backups after
+/// the second in which it is rendered.
 fn timeless(answer: &Value) -> Value {
-    let whole = answer.to_string();
-    let parts = whole
+    let json = answer.to_string();
+    let parts = json
         .split(".backup@")
         .map(|part| part.trim_start_matches(|c: char| c.is_ascii_digit() || "-_:".contains(c)));
     serde_json::from_str(&parts.collect::<Vec<_>>().join(".backup@")).expect("JSON")
 }
 
-/// Salt 3008 has dropped the module `supervisord`. It finds no `mod_watch` for these states, and
+/// Rewrites `watch` as `require` in the `supervisord` states of `low_state`, to match stock Salt.
+///
+/// Salt 3008 has dropped the module `supervisord`. It finds no `mod_watch` for these states, and so
 /// compiles their `watch` to `require`.
 fn without_supervisord(mut low_state: Value) -> Value {
     for state in low_state
@@ -93,38 +97,47 @@ fn without_supervisord(mut low_state: Value) -> Value {
     low_state
 }
 
-/// Roots and pillar of a tree, as a question has them.
+/// Returns the JSON fields that all questions about the state tree `tree` share: its file roots,
+/// its pillar and a timeout.
 fn surroundings(tree: &Path) -> Value {
     let root = Some(tree.join("env/base")).filter(|root| root.is_dir()).unwrap_or(tree.into());
     let name = tree.file_name().expect("a name").to_string_lossy().replace("-formula", "");
-    let mut around = json!({"roots": [root], "timeout_s": 1800});
+    let mut fields = json!({"roots": [root], "timeout_s": 1800});
     if name == "postgres" {
-        // The formula asks whether Salt has this module, which it has where psql happens to be
+        // The formula checks whether Salt has this module, which depends on whether psql is
         // installed.
-        around["options"] = json!({"disable_modules": ["postgres"]});
+        fields["options"] = json!({"disable_modules": ["postgres"]});
     }
 
     match PILLARS
         .iter()
-        .map(|place| tree.join(place.replace("NAME", &name)))
+        .map(|pattern| tree.join(pattern.replace("NAME", &name)))
         .find(|pillar| pillar.exists())
     {
-        Some(dir) if dir.is_dir() => around["pillar_roots"] = json!([dir]),
+        Some(dir) if dir.is_dir() => fields["pillar_roots"] = json!([dir]),
         Some(file) => {
-            around["pillar_files"] = json!({"top.sls": "base: {'*': [data]}", "data.sls": std::fs::read_to_string(file).expect("text")})
+            let data = std::fs::read_to_string(file).expect("text");
+            fields["pillar_files"] = json!({"top.sls": "base: {'*': [data]}", "data.sls": data});
         }
         None => {}
     }
 
-    around
+    fields
 }
 
-/// Rendered data, low state and the text of managed templates, for each SLS of a tree.
+/// Compares our engine with stock Salt on each SLS of `tree`. Returns three labelled tallies, for
+/// the rendered data, the low state and the text of managed templates.
 fn compare(tree: &Path) -> [(&'static str, Tally); 3] {
-    let around = surroundings(tree);
-    let question = |own: Value| -> Value {
-        [&around, &own].into_iter().filter_map(|map| map.as_object().cloned()).flatten().collect()
+    let common = surroundings(tree);
+    let question = |specific: Value| -> Value {
+        [&common, &specific]
+            .into_iter()
+            .filter_map(|map| map.as_object().cloned())
+            .flatten()
+            .collect()
     };
+
+    // List the SLS names, without the top file, tests and hidden files.
     let listed =
         ask_salt(&[question(json!({"do": "call", "function": "cp.list_states"}))]).remove(0);
     let is_state = |name: &&Value| {
@@ -134,13 +147,15 @@ fn compare(tree: &Path) -> [(&'static str, Tally); 3] {
     let names: Vec<&Value> = list(&listed["value"]).iter().filter(is_state).collect();
     assert!(!names.is_empty(), "{}: {listed}", tree.display());
 
-    // A question for each SLS, since Salt keeps what templates change in the pillar from one to the
-    // next.
-    let lows: Vec<Value> =
+    // Use a separate question for each SLS, because Salt carries a template's changes to the pillar
+    // over to the next SLS.
+    let low_questions: Vec<Value> =
         names.iter().map(|name| question(json!({"do": "lowstate", "runs": [[name]]}))).collect();
-    let of_salt = ask_salt(&lows);
+    let salt_lows = ask_salt(&low_questions);
+
+    // Collect one question for each distinct Jinja template that Salt's low states use.
     let mut templates = Vec::new();
-    for state in of_salt
+    for state in salt_lows
         .iter()
         .flat_map(|answer| list(&answer["lows"][0]))
         .filter(|state| state["template"] == "jinja")
@@ -149,33 +164,38 @@ fn compare(tree: &Path) -> [(&'static str, Tally); 3] {
             .iter()
             .chain([&state["source"]])
             .filter_map(|url| url.as_str()?.strip_prefix("salt://"));
-        let source = sources.find(|path| Path::new(text(&around["roots"][0])).join(path).is_file());
-        let own = question(
-            json!({"do": "template", "sources": [source], "context": state["context"], "defaults": state["defaults"]}),
-        );
-        if source.is_some() && !templates.contains(&own) {
-            templates.push(own);
+        let source = sources.find(|path| Path::new(text(&common["roots"][0])).join(path).is_file());
+        let specific = question(json!({
+            "do": "template",
+            "sources": [source],
+            "context": state["context"],
+            "defaults": state["defaults"],
+        }));
+        if source.is_some() && !templates.contains(&specific) {
+            templates.push(specific);
         }
     }
 
     let renders = [question(json!({"do": "render", "sls": names}))];
     [
         ("rendered", tally(&renders, &ask_salt(&renders), "sls", "data")),
-        ("low state", tally(&lows, &of_salt, "runs", "lows")),
+        ("low state", tally(&low_questions, &salt_lows, "runs", "lows")),
         ("templates", tally(&templates, &ask_salt(&templates), "sources", "texts")),
     ]
 }
 
-fn tally(questions: &[Value], of_salt: &[Value], asked: &str, answered: &str) -> Tally {
+/// Runs `questions` in our engine and compares the results with `salt_answers`, item by item. The
+/// items are listed under `input_key` in a question and under `output_key` in an answer.
+fn tally(questions: &[Value], salt_answers: &[Value], input_key: &str, output_key: &str) -> Tally {
     let mut tally = Tally::default();
-    for (question, salt) in questions.iter().zip(of_salt) {
+    for (question, salt) in questions.iter().zip(salt_answers) {
         let ours = answer(question);
         assert!(
-            salt[answered].is_array() && ours[answered].is_array(),
+            salt[output_key].is_array() && ours[output_key].is_array(),
             "Salt: {salt}\nours: {ours}"
         );
-        for (at, name) in list(&question[asked]).iter().enumerate() {
-            tally.add(name, &salt[answered][at], &ours[answered][at]);
+        for (index, name) in list(&question[input_key]).iter().enumerate() {
+            tally.add(name, &salt[output_key][index], &ours[output_key][index]);
         }
     }
     tally
@@ -190,23 +210,24 @@ fn public_trees_render_and_compile_as_in_salt() {
     trees.sort();
     assert!(!trees.is_empty(), "SALTERN_FORMULAS is empty");
 
-    let mut all = Vec::new();
+    let mut differences = Vec::new();
     for tree in trees {
         let name = tree.file_name().expect("a name").to_string_lossy();
-        for (what, Tally { equal, refused_by_both, python, different }) in compare(&tree) {
+        for (kind, Tally { equal, refused_by_both, python, different }) in compare(&tree) {
             let count = different.len();
             println!(
-                "{name:22} {what:9} {equal:3} equal, {refused_by_both} refused by both, \
+                "{name:22} {kind:9} {equal:3} equal, {refused_by_both} refused by both, \
                  {python} need Python, {count} differ"
             );
-            all.extend(different.iter().map(|how| format!("{name}, {what}: {how}")));
+            differences.extend(different.iter().map(|how| format!("{name}, {kind}: {how}")));
         }
     }
 
-    assert!(all.is_empty(), "{}", all.join("\n"));
+    assert!(differences.is_empty(), "{}", differences.join("\n"));
 }
 
-/// An SLS of test states in any order, whose requisites go in no circle.
+/// Returns a strategy that generates an SLS of 40 `test` states in random order. Twenty of them
+/// have random requisites, which never form a cycle.
 fn random_sls() -> impl Strategy<Value = String> {
     let functions = select(
         &[
@@ -229,21 +250,24 @@ fn random_sls() -> impl Strategy<Value = String> {
         json!({"unless": "true"}),
     ];
 
+    // Each requisite has a kind and the distances to its target states. An index beyond `extras`
+    // means no extra argument.
     let requisites =
         vec((select(kinds.split(' ').collect::<Vec<_>>()), vec(1..6_usize, 1..3)), 0..3);
     let states = vec((functions, requisites, 0..15_usize), 20).prop_map(move |states| {
-        let declare = |(at, (function, requisites, extra)): (
+        let declare = |(index, (function, requisites, extra)): (
             usize,
             &(&str, Vec<(&str, Vec<usize>)>, usize),
         )| {
             let requisites = requisites.iter().map(|(kind, distances)| {
+                // Every state depends only on states with a lower index, which rules out cycles.
                 let forward = kind.ends_with("_in") || *kind == "prereq";
                 let others = distances.iter().map(|distance| {
-                    if forward { at + distance } else { at.wrapping_sub(*distance) }
+                    if forward { index + distance } else { index.wrapping_sub(*distance) }
                 });
 
-                // The target of a prereq has no requisites: one on the state that waits for its
-                // trial would close a circle.
+                // A prereq targets a `plain` state, which has no requisites. A requisite on the
+                // state that waits for the target's dry run would form a cycle.
                 let prefix = if *kind == "prereq" { "plain" } else { "state" };
                 (
                     kind.to_string(),
@@ -258,8 +282,8 @@ fn random_sls() -> impl Strategy<Value = String> {
                 requisites.collect::<Map>().into_iter().map(|(kind, others)| json!({kind: others}));
             let arguments: Value = arguments.chain(extras.get(*extra).cloned()).collect();
             [
-                format!("state{at}: {{test.{function}: {arguments}}}\n"),
-                format!("plain{at}: test.{function}\n"),
+                format!("state{index}: {{test.{function}: {arguments}}}\n"),
+                format!("plain{index}: test.{function}\n"),
             ]
         };
 
@@ -274,11 +298,18 @@ fn random_requisites_give_salts_order_and_results() {
     let mut runner = TestRunner::deterministic();
     let questions = (0..40).map(|round| {
         let sls = random_sls().new_tree(&mut runner).expect("drawn").current();
-        json!({"do": "apply", "sls": ["a"], "test": round % 4 == 0, "files": {"a.sls": sls}, "timeout_s": 600})
+        json!({
+            "do": "apply",
+            "sls": ["a"],
+            "test": round % 4 == 0,
+            "files": {"a.sls": sls},
+            "timeout_s": 600,
+        })
     });
     let questions: Vec<Value> = questions.collect();
 
-    // Salt lists requisites in comments and changes in the order of a set.
+    // Compare only a summary of each state, because Salt lists requisites in comments and changes
+    // in the arbitrary order of a Python set.
     let outline = |answer: &Value| -> Value {
         let line = |state: &Value| {
             format!(
@@ -316,6 +347,8 @@ fn aggregated_packages_are_one_transaction_and_each_state_keeps_its_own_changes(
                no-such-package: pkg.installed\n\
                git: pkg.installed\n";
     std::fs::write(tree.path().join("a.sls"), sls).expect("written");
+
+    // Apply the SLS with aggregation on a throwaway machine.
     let program = Path::new(env!("CARGO_BIN_EXE_saltern-minion"));
     let mut machine = Command::new(reference("machine"));
     machine.arg("-m").arg(format!("{}:/srv/salt", tree.path().display()));
@@ -325,19 +358,21 @@ fn aggregated_packages_are_one_transaction_and_each_state_keeps_its_own_changes(
     let line = "-p unzip -p curl -p git env SALTERN_MINION_STATE_AGGREGATE=true \
                 /opt/ours/saltern-minion call -o json state.apply a";
     let output = machine.args(line.split(' ')).output().expect("runs");
-    let said = String::from_utf8_lossy(&output.stderr);
-    let json = &said[said.find('{').expect(&said)..];
+
+    // For each state, check whether it succeeded and whether its changes name its own package.
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    let json = &stderr[stderr.find('{').expect(&stderr)..];
     let run: Value =
-        serde_json::Deserializer::from_str(json).into_iter().flatten().next().expect(&said);
-    let states = run["local"].as_object().expect(&said).values();
-    let seen: Vec<_> = states
+        serde_json::Deserializer::from_str(json).into_iter().flatten().next().expect(&stderr);
+    let states = run["local"].as_object().expect(&stderr).values();
+    let results: Vec<_> = states
         .map(|state| {
             (state["result"] == true, state["changes"].get(text(&state["name"])).is_some())
         })
         .collect();
     assert_eq!(
-        seen,
+        results,
         [(true, true), (true, false), (true, true), (true, false), (false, false), (true, true)],
-        "{said}"
+        "{stderr}"
     );
 }

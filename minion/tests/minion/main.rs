@@ -1,4 +1,4 @@
-//! Tests of one minion, one file a subject.
+//! Integration tests of a single minion, with one file per subject.
 
 mod agent;
 mod batch;

@@ -1,4 +1,5 @@
-//! What a run fetches before its first state, and for what it does not start (P16).
+//! Tests that a state run fetches its inputs before its first state, and does not start if one is
+//! missing or broken (P16).
 
 use crate::files::{Master, SOUND, large};
 use saltern_minion::modules::{Context, Invocation};
@@ -25,7 +26,8 @@ const FILES: [(&str, &[u8]); 8] = [
     ("requirements", b"-r absent\n"),
 ];
 
-/// Masters that are gone once the first state has acted.
+/// Fake masters that serve files and pillar until the run's first state has created the file
+/// `first`. After that, every request fails.
 struct UntilFirstChange {
     files: Arc<Master>,
     first: PathBuf,
@@ -36,6 +38,8 @@ impl Masters for UntilFirstChange {
         if self.first.exists() {
             return Box::new(|| Err("the masters are gone".into()));
         }
+
+        // Forward file requests, and respond to pillar requests with `{"port": 80}`.
         let Request::Master(Call::Pillar(_)) = request else { return self.files.request(request) };
         let bytes = encode(&Pillar {
             data: pack(&from_json(&json!({"port": 80}), false)),
@@ -47,14 +51,19 @@ impl Masters for UntilFirstChange {
     }
 }
 
+/// The observed result of one state run.
 struct Ran {
+    /// Whether the first state was applied.
     began: bool,
     retcode: i32,
+    /// The tested state and the run's return value, for assertions and failure messages.
     said: String,
+    /// The objects whose content was fetched from the masters.
     fetched: Vec<ObjectName>,
 }
 
-/// Runs `state` on line 3, behind two states that leave the inputs of templates alone.
+/// Applies an SLS that has `state` on line 3, after two states that do not affect the inputs of
+/// templates. The masters serve `FILES` and `more_files`, but only until the first state has run.
 fn run(state: &str, more_files: &[(&str, &[u8])]) -> Ran {
     let root = tempfile::tempdir().expect("a directory");
     let sls = format!(
@@ -65,7 +74,7 @@ fn run(state: &str, more_files: &[(&str, &[u8])]) -> Ran {
     let files =
         Master::of(&[&FILES[..], more_files, &[("run.sls", sls.as_bytes())]].concat(), SOUND);
     let first = root.path().join("first");
-    let site = Site {
+    let location = Site {
         root: root.path().into(),
         masters: Some(Arc::new(UntilFirstChange { files: files.clone(), first: first.clone() })),
         revisions: Some(files.revisions()),
@@ -86,8 +95,9 @@ fn run(state: &str, more_files: &[(&str, &[u8])]) -> Ran {
         ..Invocation::default()
     };
     let returned =
-        Engine::at(context, StateSettings::default(), site).call(&call).expect("a return");
+        Engine::at(context, StateSettings::default(), location).call(&call).expect("a return");
 
+    // A read of length 0 requests only the size, so it does not count as a fetch.
     let fetched = files
         .take_reads()
         .into_iter()
@@ -107,7 +117,8 @@ fn run(state: &str, more_files: &[(&str, &[u8])]) -> Ran {
 fn a_run_that_lacks_something_does_not_start_and_says_where() {
     let absent = "salt://absent not found";
     let broken = "broken.jinja:2";
-    let key = "Pillar nokey does not exist";
+    let missing_key = "Pillar nokey does not exist";
+    // Each case is a state and the message with which the run must fail.
     let cases = [
         ("file.managed: [source: 'salt://absent', replace: True]", absent),
         ("file.managed: [source: ['salt://absent': null]]", absent),
@@ -120,13 +131,13 @@ fn a_run_that_lacks_something_does_not_start_and_says_where() {
         ("pkg.installed: [sources: [a: 'salt://absent']]", absent),
         ("pip.installed: [requirements: 'salt://requirements']", absent),
         ("cmd.script: [name: 'salt://absent --flag']", absent),
-        ("file.managed: [contents_pillar: [port, nokey]]", key),
+        ("file.managed: [contents_pillar: [port, nokey]]", missing_key),
         (
             "file.accumulated: [filename: /a, text: a, require_in: [file: /a]]}, /a: \
              {file.managed: [contents_pillar: nokey]",
-            key,
+            missing_key,
         ),
-        ("file.serialize: [dataset_pillar: nokey]", key),
+        ("file.serialize: [dataset_pillar: nokey]", missing_key),
         (
             "file.managed: [source: ['salt://absent', 'salt://broken.jinja'], template: jinja]",
             broken,
@@ -140,9 +151,10 @@ fn a_run_that_lacks_something_does_not_start_and_says_where() {
         ("cmd.script: [name: 'salt://broken.jinja --flag', template: jinja]", broken),
     ];
 
-    let wrong = cases.into_iter().filter_map(|(state, cause)| {
+    // Collect the output of the runs that started anyway or failed with another message.
+    let wrong = cases.into_iter().filter_map(|(state, expected_message)| {
         let Ran { began, said, .. } = run(state, &[]);
-        (began || !said.contains("run.sls:3") || !said.contains(cause)).then_some(said)
+        (began || !said.contains("run.sls:3") || !said.contains(expected_message)).then_some(said)
     });
     assert_eq!(wrong.collect::<Vec<_>>(), [""; 0]);
 }

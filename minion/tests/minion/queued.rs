@@ -1,5 +1,5 @@
-//! A minion that starts is offered the jobs that waited for it before its master has proved that
-//! the master list is the newest.
+//! Tests a starting minion that is offered its queued jobs before its master has proved that the
+//! master list is the newest.
 
 use crate::common::{Cluster, ORDINAL};
 use saltern_wire::crypto::Signed;

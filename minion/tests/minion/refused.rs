@@ -1,4 +1,5 @@
-//! Tests of what a minion refuses: it is counted by reason, and reported on request.
+//! Tests that a minion counts the messages that it rejects by reason, and reports the counts
+//! through `status.refusals`.
 
 use crate::common::Cluster;
 use saltern_minion::AgentHandle;
@@ -26,12 +27,12 @@ async fn what_is_forged_foreign_old_or_changed_is_counted_and_does_not_run() {
     ready(&minion).await;
     cluster.publish_master_list(2, 5, &[1, 2]);
 
-    // Time goes on once every task is idle: the minion knows the master list before the first
-    // offer.
+    // Paused time advances only when all tasks are idle, so the minion has the new master list
+    // before the first offer.
     tokio::time::sleep(Duration::from_secs(1)).await;
-    let stranger = Identity::from_seed([99; 32]);
+    let untrusted_key = Identity::from_seed([99; 32]);
 
-    let mut make = |change: &dyn Fn(&mut Job)| {
+    let mut make_job = |change: &dyn Fn(&mut Job)| {
         let mut job =
             cluster.job("cmd.run", vec![json!(format!("touch {}/ran", dir.path().display()))]);
         job.generation = 2;
@@ -39,33 +40,35 @@ async fn what_is_forged_foreign_old_or_changed_is_counted_and_does_not_run() {
         job
     };
 
-    let forged = make(&|_| {});
-    let foreign = make(&|job| job.cluster = ClusterId::from_bytes([9; 16]));
-    let unknown = make(&|job| job.master = MasterId(9));
-    let old = make(&|job| job.generation = 1);
-    let late = make(&|_| {});
+    let forged = make_job(&|_| {});
+    let foreign = make_job(&|job| job.cluster = ClusterId::from_bytes([9; 16]));
+    let unknown = make_job(&|job| job.master = MasterId(9));
+    let old = make_job(&|job| job.generation = 1);
+    let expired = make_job(&|_| {});
 
-    // Its arguments are changed after it was signed.
-    let changed = make(&|_| {});
-    let mut other = changed.clone();
-    other.arguments = vec![json!("rm -rf /")];
+    // This job's arguments are changed after it was signed.
+    let original = make_job(&|_| {});
+    let mut tampered = original.clone();
+    tampered.arguments = vec![json!("rm -rf /")];
 
-    let good = make(&|job| (job.function, job.arguments) = ("test.ping".into(), vec![]));
+    // Offer each invalid job three times, followed by one valid job.
+    let good = make_job(&|job| (job.function, job.arguments) = ("test.ping".into(), vec![]));
     for master in &masters {
         for _ in 0..3 {
-            master.offer(&forged, &stranger);
+            master.offer(&forged, &untrusted_key);
             master.offer(&foreign, &masters[0].identity);
-            master.offer(&unknown, &stranger);
+            master.offer(&unknown, &untrusted_key);
             master.offer(&old, &masters[0].identity);
-            master.offer_changed(&other, &changed, &masters[0].identity);
+            master.offer_changed(&tampered, &original, &masters[0].identity);
             master.tell(ToMinion::Offer(Offer {
-                job: Signed::new(&late, &masters[0].identity),
+                job: Signed::new(&expired, &masters[0].identity),
                 remaining_ms: 0,
             }));
         }
         master.offer(&good, &masters[0].identity);
     }
 
+    // An older master list must be rejected and counted too.
     cluster.outcome(good.jid).await;
     cluster.publish_master_list(2, 1, &[1, 2]);
 
@@ -78,33 +81,33 @@ async fn what_is_forged_foreign_old_or_changed_is_counted_and_does_not_run() {
         ("master_list_older", 1),
     ];
 
-    // The two masters use separate links: the answer through one says nothing of what the other one
-    // still carries.
+    // Poll until all counts have arrived. The two masters use separate links, so a return through
+    // one does not prove that the other has delivered everything.
     let mut counts = Value::Null;
     let count =
         |counts: &Value, reason: &str| counts.get(reason).and_then(Value::as_u64).unwrap_or(0);
     for _ in 0..200 {
         tokio::time::sleep(Duration::from_millis(100)).await;
-        let mut ask = cluster.job("status.refusals", vec![]);
-        ask.generation = 2;
-        masters.iter().for_each(|master| master.offer(&ask, &masters[0].identity));
+        let mut query = cluster.job("status.refusals", vec![]);
+        query.generation = 2;
+        masters.iter().for_each(|master| master.offer(&query, &masters[0].identity));
 
-        // These masters offer once; what is lost while the minion changes between them is asked
-        // again.
+        // The fake masters offer a job only once. If the query is lost while the minion changes
+        // masters, send a new one.
         let Ok(outcome) =
-            tokio::time::timeout(Duration::from_secs(5), cluster.outcome(ask.jid)).await
+            tokio::time::timeout(Duration::from_secs(5), cluster.outcome(query.jid)).await
         else {
             continue;
         };
 
         counts = outcome.value;
-        if expect.iter().all(|(reason, least)| count(&counts, reason) >= *least) {
+        if expect.iter().all(|(reason, minimum)| count(&counts, reason) >= *minimum) {
             break;
         }
     }
 
-    for (reason, exactly) in expect {
-        assert_eq!(count(&counts, reason), exactly, "{reason}: {counts}");
+    for (reason, expected_count) in expect {
+        assert_eq!(count(&counts, reason), expected_count, "{reason}: {counts}");
     }
 
     assert!(!dir.path().join("ran").exists(), "nothing of it ran");

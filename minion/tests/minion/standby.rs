@@ -1,5 +1,5 @@
-//! Tests of a minion's second session: it waits with another master, and takes over when the first
-//! one is gone, or when a master asks for it.
+//! Tests of a minion's standby session with a second master. The standby takes over when the
+//! primary master is lost, or when a master requests a move.
 
 use crate::common::{Cluster, Lame, Master};
 use saltern_minion::{AgentHandle, Status};
@@ -9,7 +9,7 @@ use saltern_wire::session::{KeyStatus, MoveReason, SessionRole, ToMinion};
 use serde_json::json;
 use std::time::Duration;
 
-/// Waits until the minion works and its second session waits.
+/// Waits until the minion is accepted, is subscribed and has a standby session. Returns its status.
 async fn ready(minion: &AgentHandle) -> Status {
     let accepted = |status: &Status| matches!(status.standing, Some(KeyStatus::Accepted { .. }));
     let wait =
@@ -17,6 +17,8 @@ async fn ready(minion: &AgentHandle) -> Status {
     tokio::time::timeout(Duration::from_secs(60), wait).await.expect("in time").expect("running")
 }
 
+/// Waits until the minion is attached to `master` and subscribed to its broadcasts. Returns its
+/// status.
 async fn attached_to(minion: &AgentHandle, master: MasterId) -> Status {
     let wait = minion.wait_for(|status| {
         status.subscribed
@@ -50,22 +52,27 @@ async fn a_killed_master_is_replaced_by_the_second_session_at_once_with_a_job_in
     let before = ready(&minion).await;
     let primary = primary_of(&before);
     let standby = standby_of(&before);
+
+    // Start a job, then kill the primary master.
     let job = cluster.job("test.sleep", vec![json!(3)]);
     of(&masters, primary).offer(&job, &masters[0].identity);
-    cluster.until("the acceptance", |truth| truth.accepted.contains(&job.jid).then_some(())).await;
+    cluster.until("the acceptance", |state| state.accepted.contains(&job.jid).then_some(())).await;
     let attaches = cluster.truth().attaches;
     let clock = cluster.io().clock;
-    let killed = clock.monotonic();
+    let killed_at = clock.monotonic();
     of(&masters, primary).kill();
+
+    // The standby takes over at once, without a new handshake, and receives the return.
     let after = attached_to(&minion, standby).await;
-    let away = clock.monotonic() - killed;
-    assert!(away < Duration::from_millis(100), "{away:?}");
+    let downtime = clock.monotonic() - killed_at;
+    assert!(downtime < Duration::from_millis(100), "{downtime:?}");
     assert_eq!(cluster.truth().attaches, attaches, "no handshake: it was there already");
     assert!(after.standby.is_none(), "the next one comes later");
     assert!(cluster.outcome(job.jid).await.success);
     assert_eq!(cluster.truth().returns[&job.jid].len(), 1);
     assert_eq!(cluster.truth().returns[&job.jid][0].1, standby);
 
+    // The minion reports why it moved, and opens a new standby with the third master.
     let moved = SessionRole::Primary { moved: Some(MoveReason::Lost) };
     assert!(cluster.truth().roles.contains(&(standby, moved)), "{:?}", cluster.truth().roles);
     let again = ready(&minion).await;
@@ -83,17 +90,21 @@ async fn a_frozen_master_is_left_sooner_with_a_second_session_and_at_once_when_o
         let before = ready(&minion).await;
         let primary = primary_of(&before);
         let standby = standby_of(&before);
+
+        // Freeze the primary. With `push`, the standby's master also reports that the primary is
+        // down.
         let clock = cluster.io().clock;
-        let frozen = clock.monotonic();
+        let frozen_at = clock.monotonic();
         cluster.network.freeze(&format!("m{primary}"));
         if push {
             of(&masters, standby).tell_standbys(ToMinion::Promote { peer: primary, slot_ms: 200 });
         }
 
         attached_to(&minion, standby).await;
-        let away = clock.monotonic() - frozen;
-        let most = if push { Duration::from_millis(1_500) } else { Duration::from_millis(6_500) };
-        assert!(away <= most, "{away:?} with push: {push}");
+        let downtime = clock.monotonic() - frozen_at;
+        let downtime_max =
+            if push { Duration::from_millis(1_500) } else { Duration::from_millis(6_500) };
+        assert!(downtime <= downtime_max, "{downtime:?} with push: {push}");
         minion.stop().await;
     }
 }
@@ -127,12 +138,13 @@ async fn a_move_reaches_the_new_master_before_it_leaves_the_old_one() {
     let standby = standby_of(&before);
     let third = MasterId(6 - primary.0 - standby.0);
 
-    let follow = minion.watch();
+    // Count the status changes in which the minion has no working master.
+    let status_updates = minion.watch();
     let gaps = tokio::spawn(async move {
-        let mut follow = follow;
+        let mut status_updates = status_updates;
         let mut gaps = 0;
-        while follow.changed().await.is_ok() {
-            let status = follow.borrow_and_update().clone();
+        while status_updates.changed().await.is_ok() {
+            let status = status_updates.borrow_and_update().clone();
             gaps += u32::from(status.attached.is_none() || !status.subscribed);
         }
         gaps
@@ -141,11 +153,12 @@ async fn a_move_reaches_the_new_master_before_it_leaves_the_old_one() {
     let job = cluster.job("test.sleep", vec![json!(2)]);
     of(&masters, primary).offer(&job, &masters[0].identity);
 
-    // To the master of the second session, to one that it has no session with, and back.
+    // Move to the standby's master, then to a master without a session, and then back.
     for to in [standby, third, primary] {
-        let now = primary_of(&minion.status());
-        let wish = ToMinion::Move { to: Some(to), reason: MoveReason::Asked, within_ms: 10_000 };
-        of(&masters, now).tell(wish);
+        let current = primary_of(&minion.status());
+        let move_request =
+            ToMinion::Move { to: Some(to), reason: MoveReason::Asked, within_ms: 10_000 };
+        of(&masters, current).tell(move_request);
         attached_to(&minion, to).await;
     }
 
@@ -165,6 +178,8 @@ async fn a_move_to_a_master_that_does_not_answer_is_given_up_and_nothing_is_lost
     let primary = primary_of(&before);
     let standby = standby_of(&before);
     let third = MasterId(6 - primary.0 - standby.0);
+
+    // Request a move to a master that never grants its broadcasts.
     cluster.truth().lame.insert(third, Lame::NoGrant);
     of(&masters, primary).tell(ToMinion::Move {
         to: Some(third),
@@ -172,10 +187,11 @@ async fn a_move_to_a_master_that_does_not_answer_is_given_up_and_nothing_is_lost
         within_ms: 3_000,
     });
     cluster
-        .until("the attempt", |truth| {
-            truth.roles.iter().any(|(master, _)| *master == third).then_some(())
+        .until("the attempt", |state| {
+            state.roles.iter().any(|(master, _)| *master == third).then_some(())
         })
         .await;
+
     tokio::time::sleep(Duration::from_secs(5)).await;
     let now = minion.status();
     assert_eq!((primary_of(&now), now.subscribed), (primary, true));
@@ -196,15 +212,17 @@ async fn a_move_to_a_master_that_has_a_queue_goes_on_at_the_slot_or_is_given_up(
         let third = MasterId(6 - primary.0 - standby.0);
         let ticket = Some(Ticket { number: 7, secret: [7; 16] });
 
-        // Who gave up and is asked again finds the same queue.
-        let told = if moves { 1 } else { 2 };
-        cluster.truth().slots.extend(vec![(third, Slot { wait_ms, ticket }); told]);
-        let wish = ToMinion::Move { to: Some(third), reason: MoveReason::Asked, within_ms: 10_000 };
-        of(&masters, primary).tell(wish.clone());
+        // The third master turns the minion away with a queue slot. A minion that abandons the move
+        // and is told to move again must get the same slot again.
+        let slot_count = if moves { 1 } else { 2 };
+        cluster.truth().slots.extend(vec![(third, Slot { wait_ms, ticket }); slot_count]);
+        let move_request =
+            ToMinion::Move { to: Some(third), reason: MoveReason::Asked, within_ms: 10_000 };
+        of(&masters, primary).tell(move_request.clone());
         tokio::time::sleep(Duration::from_secs(2)).await;
 
-        // Asked again meanwhile, it does not come before its slot.
-        of(&masters, primary).tell(wish);
+        // A repeated request does not make the minion connect before its slot.
+        of(&masters, primary).tell(move_request);
         tokio::time::sleep(Duration::from_secs(1)).await;
         assert_eq!(
             primary_of(&minion.status()),
@@ -212,10 +230,11 @@ async fn a_move_to_a_master_that_has_a_queue_goes_on_at_the_slot_or_is_given_up(
             "it works through the old one while it waits"
         );
 
+        // The move completes only if the wait for the slot fits within the move's time limit.
         tokio::time::sleep(Duration::from_secs(3)).await;
-        let now = minion.status();
+        let status = minion.status();
         assert_eq!(
-            (primary_of(&now), now.subscribed),
+            (primary_of(&status), status.subscribed),
             (if moves { third } else { primary }, true),
             "{wait_ms} ms"
         );
@@ -230,12 +249,15 @@ async fn how_far_its_master_is_a_minion_tells_that_one_and_no_other() {
     let dir = tempfile::tempdir().expect("a directory");
     let minion = cluster.minion(cluster.config(dir.path(), &[1, 2, 3]));
     let primary = primary_of(&ready(&minion).await);
-    cluster.until("it to be told", |truth| (truth.round_trips.len() >= 3).then_some(())).await;
+    cluster.until("it to be told", |state| (state.round_trips.len() >= 3).then_some(())).await;
 
-    // Long enough for pings on the session that waits.
+    // Wait long enough for pings on the standby session too.
     tokio::time::sleep(Duration::from_secs(30)).await;
-    let told = cluster.truth().round_trips.clone();
-    assert!(told.iter().all(|(master, works, _)| *master == primary && *works), "{told:?}");
+    let samples = cluster.truth().round_trips.clone();
+    assert!(
+        samples.iter().all(|(master, is_primary, _)| *master == primary && *is_primary),
+        "{samples:?}"
+    );
     minion.stop().await;
 }
 
@@ -264,47 +286,47 @@ async fn a_minion_goes_home_when_its_own_master_says_so_and_not_from_where_it_wa
     let dir = tempfile::tempdir().expect("a directory");
     let minion = cluster.minion(cluster.config(dir.path(), &[1, 2]));
     let home = primary_of(&ready(&minion).await);
-    let away = MasterId(3 - home.0);
+    let other = MasterId(3 - home.0);
     let failback =
         ToMinion::Move { to: Some(home), reason: MoveReason::Failback, within_ms: 10_000 };
 
-    // It drains, and comes back.
+    // After its preferred master was drained, the minion obeys that master's request to fail back.
     of(&masters, home).tell(ToMinion::Move {
         to: None,
         reason: MoveReason::Drain,
         within_ms: 10_000,
     });
-    attached_to(&minion, away).await;
+    attached_to(&minion, other).await;
     ready(&minion).await;
-    let preferred = SessionRole::Standby { primary: away, preferred: true };
+    let preferred = SessionRole::Standby { primary: other, preferred: true };
     cluster
-        .until("the wish to go home", |truth| {
-            truth.roles.contains(&(home, preferred)).then_some(())
+        .until("the wish to go home", |state| {
+            state.roles.contains(&(home, preferred)).then_some(())
         })
         .await;
     of(&masters, home).tell_standbys(failback.clone());
     attached_to(&minion, home).await;
 
-    // Sent away by an operator, it stays there.
+    // After an operator has moved it, the minion ignores the request to fail back.
     of(&masters, home).tell(ToMinion::Move {
-        to: Some(away),
+        to: Some(other),
         reason: MoveReason::Asked,
         within_ms: 10_000,
     });
-    attached_to(&minion, away).await;
+    attached_to(&minion, other).await;
     ready(&minion).await;
     of(&masters, home).tell_standbys(failback);
     tokio::time::sleep(Duration::from_secs(120)).await;
-    assert_eq!(primary_of(&minion.status()), away);
+    assert_eq!(primary_of(&minion.status()), other);
 
-    let last = cluster
+    let last_role = cluster
         .truth()
         .roles
         .iter()
         .rev()
         .find(|(master, _)| *master == home)
         .map(|(_, role)| *role);
-    assert_eq!(last, Some(SessionRole::Standby { primary: away, preferred: false }));
+    assert_eq!(last_role, Some(SessionRole::Standby { primary: other, preferred: false }));
     minion.stop().await;
 }
 
@@ -317,15 +339,16 @@ async fn a_minion_survives_the_replacement_of_every_master_that_it_was_configure
     let minion = cluster.minion(config.clone());
     ready(&minion).await;
 
+    // Replace master 1 with master 3, and then master 2 with master 4.
     for (version, (gone, new)) in (2..).zip([(1, 3), (2, 4)]) {
         masters.push(cluster.master(new).await);
         cluster.publish_master_list(1, version, &[gone + 1, 3, new]);
         tokio::time::sleep(Duration::from_secs(40)).await;
         of(&masters, MasterId(gone)).kill();
-        let there = |status: &Status| {
-            status.attached.as_ref().is_some_and(|now| now.master != MasterId(gone))
+        let has_moved = |status: &Status| {
+            status.attached.as_ref().is_some_and(|attached| attached.master != MasterId(gone))
         };
-        let wait = minion.wait_for(|status| status.subscribed && there(status));
+        let wait = minion.wait_for(|status| status.subscribed && has_moved(status));
         tokio::time::timeout(Duration::from_secs(60), wait)
             .await
             .expect("in time")
@@ -334,7 +357,7 @@ async fn a_minion_survives_the_replacement_of_every_master_that_it_was_configure
 
     minion.stop().await;
 
-    // Started again with a configuration that names no running master.
+    // Restart with the old configuration, which names no running master.
     let minion = cluster.minion(config);
     let status = ready(&minion).await;
     assert!(
@@ -361,7 +384,7 @@ async fn a_removed_master_that_keeps_quiet_is_left_as_soon_as_the_other_session_
         of(&masters, stays).tell(cluster.next_master_list(&[stays.0]));
         of(&masters, stays).tell_standbys(cluster.next_master_list(&[stays.0]));
 
-        // The clock is paused: it moves once the minion has nothing left to do.
+        // The paused clock advances only once the minion has nothing left to do.
         tokio::time::sleep(Duration::from_millis(50)).await;
         let after = minion.status();
         assert!(primary_of(&after) == stays && after.standby.is_none(), "{after:?}");

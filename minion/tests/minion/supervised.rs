@@ -1,4 +1,5 @@
-//! Tests of jobs in processes of their own: what a kill -9 of either side leaves behind.
+//! Tests of jobs that run in their own supervisor processes, especially when the agent or the
+//! supervisor is killed with SIGKILL.
 
 use crate::common::{Cluster, ORDINAL};
 use rustix::process::{Pid, Signal, kill_process, test_kill_process};
@@ -20,11 +21,12 @@ use std::time::Duration;
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_saltern-minion");
 
-/// Waits for a condition of the real world.
-async fn until<T>(what: &str, mut wanted: impl FnMut() -> Option<T>) -> T {
+/// Polls `probe` in real time until it returns `Some`, and returns that value. Panics with
+/// `description` after 30 seconds.
+async fn until<T>(description: &str, mut probe: impl FnMut() -> Option<T>) -> T {
     let wait = async {
         loop {
-            if let Some(found) = wanted() {
+            if let Some(found) = probe() {
                 return found;
             }
             tokio::time::sleep(Duration::from_millis(10)).await;
@@ -33,13 +35,14 @@ async fn until<T>(what: &str, mut wanted: impl FnMut() -> Option<T>) -> T {
 
     tokio::time::timeout(Duration::from_secs(30), wait)
         .await
-        .unwrap_or_else(|_| panic!("never came: {what}"))
+        .unwrap_or_else(|_| panic!("never came: {description}"))
 }
 
 fn dir(root: &Path) -> Directory {
     Directory::open(Arc::new(SystemDisk), root).expect("opens")
 }
 
+/// Starts a minion whose jobs run in real supervisor processes, and waits until it is ready.
 async fn minion(cluster: &Cluster, config: Config) -> AgentHandle {
     let executor: Arc<dyn Executor> = Arc::new(Supervised::new(PROGRAM, dir(&config.data_dir)));
     let minion = Agent::start(config, cluster.io(), executor).expect("starts");
@@ -51,6 +54,8 @@ async fn minion(cluster: &Cluster, config: Config) -> AgentHandle {
     minion
 }
 
+/// Reads the marker that the supervisor of job `jid` writes when it starts. Returns `None` if there
+/// is none yet.
 fn started(root: &Path, jid: JobId) -> Option<Work> {
     let bytes = SystemDisk.read(&dir(root).job_started(jid), 1 << 20).ok()??;
     decode(&bytes).ok()
@@ -60,13 +65,14 @@ fn pid_of(work: &Work) -> Pid {
     Pid::from_raw(i32::try_from(work.pid).expect("a pid")).expect("a pid")
 }
 
-/// A process that does not run any more, or waits to be reaped, is gone.
+/// Returns whether process `pid` has exited. A zombie counts as exited.
 fn is_gone(pid: Pid) -> bool {
     let status = std::fs::read_to_string(format!("/proc/{}/status", pid.as_raw_nonzero()))
         .unwrap_or_default();
     test_kill_process(pid).is_err() || status.contains("State:\tZ") || status.is_empty()
 }
 
+/// Builds the input that a supervisor process needs to run `job`.
 fn work(job: &Job) -> Work {
     Work::of(job, &MinionId::new("web-1").expect("an id"), 1 << 20)
 }
@@ -97,27 +103,32 @@ async fn a_job_outlives_its_agent_and_the_next_one_brings_the_result_home() {
     let master = cluster.master(1).await;
     let root = tempfile::tempdir().expect("a directory");
     let first = minion(&cluster, cluster.config(root.path(), &[1])).await;
-    let marks = root.path().join("marks");
+
+    // Start a job that blocks until the file `gate` exists.
+    let run_log = root.path().join("marks");
     let gate = root.path().join("gate");
     let command = format!(
         "echo start >> {0}; while [ ! -e {1} ]; do sleep 0.02; done; echo end",
-        marks.display(),
+        run_log.display(),
         gate.display()
     );
     let job = cluster.job("cmd.run", vec![json!(command)]);
     master.offer(&job, &master.identity);
-    until("the start", || marks.exists().then_some(())).await;
+    until("the start", || run_log.exists().then_some(())).await;
+
+    // Restart the agent. The new agent finds the job running.
     first.stop().await;
     let second = minion(&cluster, cluster.config(root.path(), &[1])).await;
     assert_eq!(second.status().running, 1, "it is looked after");
 
+    // A repeated offer does not start the job again, and its result arrives.
     master.offer(&job, &master.identity);
     std::fs::write(&gate, "").expect("written");
     let outcome = cluster.outcome(job.jid).await;
     assert_eq!((outcome.kind, outcome.value), (OutcomeKind::Finished, json!("end")));
 
     second.wait_for(|status| status.waiting == 0 && status.running == 0).await.expect("running");
-    assert_eq!(std::fs::read_to_string(&marks).expect("read"), "start\n", "started once");
+    assert_eq!(std::fs::read_to_string(&run_log).expect("read"), "start\n", "started once");
     assert_eq!(cluster.truth().returns[&job.jid].len(), 1);
 
     let left = std::fs::read_dir(root.path().join("jobs")).expect("a directory").count();
@@ -132,8 +143,8 @@ async fn kill_9_of_its_parent_does_not_end_a_job() {
     let dir = dir(root.path());
     let job = cluster.job("cmd.run", vec![json!("sleep 0.5; echo done")]);
 
-    // A shell stands for the agent: the supervisor is its child. A background command of a shell
-    // reads a file.
+    // A shell plays the role of the agent, as the supervisor's parent. The input comes from a file,
+    // because a shell's background command does not inherit standard input.
     let input = root.path().join("work");
     std::fs::write(&input, encode(&work(&job))).expect("written");
     let script = format!(
@@ -143,6 +154,7 @@ async fn kill_9_of_its_parent_does_not_end_a_job() {
     );
     let mut parent = Command::new("sh").args(["-c", &script]).spawn().expect("started");
     let work = until("the start", || started(root.path(), job.jid)).await;
+
     parent.kill().expect("killed with -9");
     parent.wait().expect("reaped");
     until("the outcome", || dir.outbox().join(job.jid.to_string()).exists().then_some(())).await;
@@ -154,8 +166,9 @@ async fn a_supervisor_that_comes_late_or_second_does_nothing() {
     let mut cluster = Cluster::new(&[1]);
     let root = tempfile::tempdir().expect("a directory");
     let executor = Supervised::new(PROGRAM, dir(root.path()));
-    let marks = root.path().join("marks");
+    let run_log = root.path().join("marks");
 
+    // Runs a supervisor for the job, and returns whether it succeeded and its standard error.
     let supervise = |job: &Job| {
         let mut child = Command::new(PROGRAM)
             .args(["supervise", "--data-dir"])
@@ -169,16 +182,18 @@ async fn a_supervisor_that_comes_late_or_second_does_nothing() {
         (output.status.success(), String::from_utf8_lossy(&output.stderr).into_owned())
     };
 
-    let late = cluster.job("cmd.run", vec![json!(format!("echo x >> {}", marks.display()))]);
+    // Once the executor has found a job without a supervisor, a late supervisor must not run it.
+    let late = cluster.job("cmd.run", vec![json!(format!("echo x >> {}", run_log.display()))]);
     assert!(!executor.is_living(late.jid).expect("looked"));
-    let (success, said) = supervise(&late);
-    assert!(!success && said.contains("was started before"), "{said}");
-    assert!(!marks.exists(), "it was declared interrupted, so it does not run");
+    let (success, stderr) = supervise(&late);
+    assert!(!success && stderr.contains("was started before"), "{stderr}");
+    assert!(!run_log.exists(), "it was declared interrupted, so it does not run");
 
-    let twice = cluster.job("cmd.run", vec![json!(format!("echo x >> {}", marks.display()))]);
+    // Of two supervisors for the same job, only the first runs it.
+    let twice = cluster.job("cmd.run", vec![json!(format!("echo x >> {}", run_log.display()))]);
     assert!(supervise(&twice).0);
     assert!(!supervise(&twice).0);
-    assert_eq!(std::fs::read_to_string(&marks).expect("read"), "x\n");
+    assert_eq!(std::fs::read_to_string(&run_log).expect("read"), "x\n");
 }
 
 #[tokio::test]
@@ -208,12 +223,13 @@ async fn what_a_killed_supervisor_leaves_running_is_ended_before_the_job_is_call
     let mut cluster = Cluster::new(&[1]);
     let master = cluster.master(1).await;
 
-    // With its agent alive, and with its agent dead; a command that keeps its environment, and one
-    // that does not.
+    // The cases vary whether the agent is running when the supervisor dies, and whether the command
+    // inherits its environment.
     for (agent_lives, clean_env) in [(true, false), (true, true), (false, false)] {
         let root = tempfile::tempdir().expect("a directory");
         let first = minion(&cluster, cluster.config(root.path(), &[1])).await;
 
+        // The job's command starts a child that keeps appending to a file, and records both PIDs.
         let children = root.path().join("children");
         let beats = root.path().join("beats");
         let script = format!(
@@ -244,6 +260,8 @@ async fn what_a_killed_supervisor_leaves_running_is_ended_before_the_job_is_call
             None
         };
 
+        // Kill the supervisor. If the agent was stopped, check that the orphans still run, and
+        // restart it.
         kill_process(pid_of(&work), Signal::KILL).expect("ours");
         let minion = if let Some(first) = first {
             first

@@ -1,4 +1,4 @@
-//! Fuzz target: arbitrary text in a minion's configuration.
+//! A fuzz test that loads arbitrary text as a minion's configuration.
 
 use super::{MinionKeys, check};
 use saltern_config_loader::{ConfigLoadError, parse_file};

@@ -11,7 +11,7 @@ use saltern_wire::{Map, MinionId, Value};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// Longest label of a region or zone, in bytes: names of places, not texts.
+/// The maximum length of a region or zone name, in bytes. These are short names, not free text.
 const LABEL_BYTES_MAX: usize = 256;
 
 /// The command-line flags that concern the configuration.
@@ -57,26 +57,31 @@ pub fn load(
     check(MinionKeys::merge(configured, flags.keys), hostname)
 }
 
-/// Builds the configuration from `keys`, with defaults for the keys that are not set.
+/// Validates `keys` and builds the configuration, with defaults for the keys that are not set.
+/// `hostname` gives the default id.
+///
+/// Fails with the first invalid key.
 fn check(keys: MinionKeys, hostname: &str) -> Result<Config, ConfigError> {
-    let refuse =
+    let invalid =
         |key, cause: &dyn std::fmt::Display| ConfigError::Value { key, cause: cause.to_string() };
+
     let id = match &keys.id {
-        Some(text) => MinionId::new(text.clone()).map_err(|error| refuse("id", &error))?,
+        Some(text) => MinionId::new(text.clone()).map_err(|error| invalid("id", &error))?,
         None => {
-            id_of_host(hostname).ok_or_else(|| refuse("id", &"this host has no name; set id"))?
+            id_of_host(hostname).ok_or_else(|| invalid("id", &"this host has no name; set id"))?
         }
     };
 
     let mut config = Config { id_is_hostname: keys.id.is_none(), ..Config::new(id) };
-    config.states = states::settings(&keys).map_err(|(key, cause)| refuse(key, &cause))?;
+    config.states = states::settings(&keys).map_err(|(key, cause)| invalid(key, &cause))?;
     config.startup =
-        super::startup::StartupSettings::of(&keys).map_err(|(key, cause)| refuse(key, &cause))?;
+        super::startup::StartupSettings::of(&keys).map_err(|(key, cause)| invalid(key, &cause))?;
 
+    // Parse the masters' addresses, dropping duplicates.
     for text in keys.master.iter().flat_map(|master| master.texts()) {
         let address = Address::parse(&text, Some(SESSION_PORT_DEFAULT))?;
         if address.port() == 0 {
-            return Err(refuse(
+            return Err(invalid(
                 "master",
                 &format!("{address} has port 0; masters listen on {SESSION_PORT_DEFAULT}"),
             ));
@@ -89,32 +94,33 @@ fn check(keys: MinionKeys, hostname: &str) -> Result<Config, ConfigError> {
 
     if let Some(value) = &keys.publish_port {
         config.publish_port = PublishPort::parse(value, &config.masters)
-            .map_err(|cause| refuse("publish_port", &cause))?;
+            .map_err(|cause| invalid("publish_port", &cause))?;
     }
     if let Some(text) = &keys.ca_fingerprint {
         config.ca_fingerprint =
-            Some(text.trim().parse().map_err(|error| refuse("ca_fingerprint", &error))?);
+            Some(text.trim().parse().map_err(|error| invalid("ca_fingerprint", &error))?);
     }
 
     if let Some(dir) = keys.data_dir {
         if !Path::new(&dir).is_absolute() {
-            return Err(refuse("data_dir", &format!("{dir:?} is not an absolute path")));
+            return Err(invalid("data_dir", &format!("{dir:?} is not an absolute path")));
         }
         config.data_dir = dir.into();
     }
 
     if let Some(functions) = keys.mine_functions {
         config.mine_functions =
-            mine_functions(functions).map_err(|cause| refuse("mine_functions", &cause))?;
+            mine_functions(functions).map_err(|cause| invalid("mine_functions", &cause))?;
     }
     if let Some(minutes) = keys.mine_interval {
         config.mine_interval =
             (minutes > 0).then(|| Duration::from_secs(minutes.saturating_mul(60)));
     }
 
+    // The built-in grains in `FIXED` cannot be overridden.
     if let Some(grains) = keys.grains {
         if let Some(name) = grains::FIXED.iter().find(|name| grains.contains_key(**name)) {
-            return Err(refuse(
+            return Err(invalid(
                 "grains",
                 &format!("the grain {name:?} cannot be set: give yours another name"),
             ));
@@ -122,17 +128,17 @@ fn check(keys: MinionKeys, hostname: &str) -> Result<Config, ConfigError> {
         config.grains = grains;
     }
 
-    for (key, label, slot) in
+    for (key, label, field) in
         [("region", keys.region, &mut config.region), ("zone", keys.zone, &mut config.zone)]
     {
         match label {
             Some(label) if label.len() > LABEL_BYTES_MAX => {
-                return Err(refuse(
+                return Err(invalid(
                     key,
                     &format!("it has {} bytes, the limit is {LABEL_BYTES_MAX}", label.len()),
                 ));
             }
-            Some(label) => *slot = label.trim().to_owned(),
+            Some(label) => *field = label.trim().to_owned(),
             None => {}
         }
     }
@@ -141,7 +147,8 @@ fn check(keys: MinionKeys, hostname: &str) -> Result<Config, ConfigError> {
         config.standby = standby;
     }
 
-    let spans = [
+    // The connection timers share one valid range.
+    let durations = [
         ("ping_interval_ms", keys.ping_interval_ms, &mut config.ping_interval),
         ("ping_timeout_ms", keys.ping_timeout_ms, &mut config.ping_timeout),
         (
@@ -153,32 +160,32 @@ fn check(keys: MinionKeys, hostname: &str) -> Result<Config, ConfigError> {
         ("standby_delay_ms_max", keys.standby_delay_ms_max, &mut config.standby_delay_max),
     ];
 
-    for (key, value, slot) in spans {
+    for (key, value, field) in durations {
         match value {
-            // Below a few milliseconds scheduling alone looks like a dead master; an hour is never
-            // meant.
+            // With only a few milliseconds, scheduling delays alone would make a master look dead.
+            // More than an hour is always a mistake.
             Some(ms) if !(10..=3_600_000).contains(&ms) => {
-                return Err(refuse(
+                return Err(invalid(
                     key,
                     &format!("{ms} is out of range: 10 to 3600000 milliseconds"),
                 ));
             }
-            Some(ms) => *slot = Duration::from_millis(ms),
+            Some(ms) => *field = Duration::from_millis(ms),
             None => {}
         }
     }
 
-    // A master drops a session that is silent for 20 s.
+    // A master closes a session that is silent for 20 s, so pings must be well below that.
     if config.ping_interval > Duration::from_secs(10) {
         let ms = config.ping_interval.as_millis();
-        return Err(refuse(
+        return Err(invalid(
             "ping_interval_ms",
             &format!("{ms} is out of range: 10 to 10000 milliseconds"),
         ));
     }
 
     if let Some(name) = &keys.tcp_congestion {
-        config.tcp_congestion = name.parse().map_err(|error| refuse("tcp_congestion", &error))?;
+        config.tcp_congestion = name.parse().map_err(|error| invalid("tcp_congestion", &error))?;
     }
     if let Some(bytes) = keys.outbox_bytes_max {
         config.outbox_bytes_max = bytes;
@@ -204,17 +211,21 @@ fn check(keys: MinionKeys, hostname: &str) -> Result<Config, ConfigError> {
     Ok(config)
 }
 
-/// A minion id made of the host's name: lower case, everything that an id cannot hold replaced by
-/// `-`.
+/// Derives a minion id from a host name by converting it to lower case and replacing each character
+/// that ids do not allow with `-`. Returns `None` if the result is not a valid id.
 fn id_of_host(hostname: &str) -> Option<MinionId> {
-    let fold =
+    let sanitize =
         |c: char| if c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-') { c } else { '-' };
-    let text: String = hostname.trim().to_ascii_lowercase().chars().map(fold).take(253).collect();
+    let text: String =
+        hostname.trim().to_ascii_lowercase().chars().map(sanitize).take(253).collect();
     MinionId::new(text).ok()
 }
 
-/// Salt's forms: `{name: [args…]}`, `{name: {kw: …}}`,
-/// `{alias: [{mine_function: f}, args…, {kw: …}]}`, `[name, …]`.
+/// Parses the value of the key `mine_functions`, which may have any of Salt's forms:
+/// - `{name: [args…]}`
+/// - `{name: {kw: …}}`
+/// - `{alias: [{mine_function: f}, args…, {kw: …}]}`
+/// - `[name, …]`
 fn mine_functions(value: Value) -> Result<Vec<MineFunction>, String> {
     match value {
         Value::Null => Ok(Vec::new()),
@@ -230,7 +241,7 @@ fn mine_functions(value: Value) -> Result<Vec<MineFunction>, String> {
     }
 }
 
-/// One entry.
+/// Parses one entry of `mine_functions`. `name` is the entry's key, and `body` holds its arguments.
 fn mine_function(name: Value, body: Value) -> Result<MineFunction, String> {
     let Value::String(name) = name else {
         return Err(format!("{name} is not the name of a function"));
@@ -244,7 +255,8 @@ fn mine_function(name: Value, body: Value) -> Result<MineFunction, String> {
         readers: None,
     };
 
-    let keywords = |entry: &mut MineFunction, map: Map| -> Result<(), String> {
+    // The keyword `mine_function` names the function to call, which makes `name` an alias.
+    let add_keywords = |entry: &mut MineFunction, map: Map| -> Result<(), String> {
         for (key, value) in map {
             match (key.as_str(), value) {
                 ("mine_function", Value::String(function)) => entry.function = function,
@@ -257,13 +269,14 @@ fn mine_function(name: Value, body: Value) -> Result<MineFunction, String> {
         Ok(())
     };
 
+    // Mappings hold keyword arguments. Every other value is a positional argument.
     match body {
         Value::Null => {}
-        Value::Object(map) => keywords(&mut entry, map)?,
+        Value::Object(map) => add_keywords(&mut entry, map)?,
         Value::Array(items) => {
             for item in items {
                 match item {
-                    Value::Object(map) => keywords(&mut entry, map)?,
+                    Value::Object(map) => add_keywords(&mut entry, map)?,
                     other @ (Value::Null
                     | Value::Bool(_)
                     | Value::Number(_)
@@ -291,6 +304,7 @@ mod tests {
     use super::*;
     use serde_json::json;
 
+    /// Loads a configuration from the text of a `minion.yaml` and the given environment variables.
     fn loaded(yaml: &str, environment: &[(&str, &str)]) -> Result<Config, ConfigError> {
         let dir = tempfile::tempdir().expect("a directory");
         let path = dir.path().join("minion.yaml");
@@ -321,9 +335,11 @@ mod tests {
         std::fs::create_dir(dir.path().join("minion.d")).expect("made");
         std::fs::write(dir.path().join("minion.d/10.yaml"), "id: b\ngrains: {dc: y}\n")
             .expect("written");
+
         let environment = [("SALTERN_MINION_LOG_LEVEL".to_owned(), "warn".to_owned())].into_iter();
         let keys = MinionKeys { id: Some("c".into()), ..MinionKeys::default() };
         let config = load(Flags { config: Some(path), keys }, environment, "h").expect("valid");
+
         assert_eq!(config.id.as_str(), "c");
         assert_eq!(config.log_level, "warn");
         assert_eq!(Value::Object(config.grains), json!({"role": "web", "dc": "y"}));
@@ -353,25 +369,27 @@ mod tests {
             assert_eq!(text.lines().count(), 1, "{text}");
         }
 
+        // Errors in environment variables name the variable.
         let text = loaded("", &[("SALTERN_MINION_MASTR", "x")]).expect_err("unknown").to_string();
         assert!(text.contains("SALTERN_MINION_MASTR"), "{text}");
 
-        for (name, value, says) in [
+        for (name, value, expected_message) in [
             ("SALTERN_MINION_MINE_INTERVAL", "soon", "\"soon\" is not a whole number"),
             ("SALTERN_MINION_STANDBY", "perhaps", "\"perhaps\" is neither true nor false"),
             ("SALTERN_MINION_GRAINS", "{}", "this key can only be set in a configuration file"),
         ] {
             let text = loaded("", &[(name, value)]).expect_err(name).to_string();
-            assert!(text.contains(says) && text.contains(name), "{text}");
+            assert!(text.contains(expected_message) && text.contains(name), "{text}");
         }
 
+        // An oversized file is rejected.
         let text = loaded(&"# \n".repeat(1 << 20), &[]).expect_err("too long").to_string();
         assert!(text.contains("the file is longer than "), "{text}");
     }
 
     #[test]
     fn publish_port_is_one_port_or_one_for_each_address() {
-        let fanout = |yaml: &str, environment: &[(&str, &str)], session: &str| {
+        let fanout_address = |yaml: &str, environment: &[(&str, &str)], session: &str| {
             let config =
                 loaded(&format!("master: [gw, 'gw:14506']\n{yaml}"), environment).expect(yaml);
             config
@@ -380,16 +398,21 @@ mod tests {
                 .to_string()
         };
 
-        assert_eq!(fanout("", &[], "gw:14506"), "gw:4505");
-        assert_eq!(fanout("publish_port: 5505", &[], "gw:14506"), "gw:5505");
-        assert_eq!(fanout("", &[("SALTERN_MINION_PUBLISH_PORT", "5505")], "gw:4506"), "gw:5505");
+        // Each case gives the configuration, the environment and the address of the session.
+        assert_eq!(fanout_address("", &[], "gw:14506"), "gw:4505");
+        assert_eq!(fanout_address("publish_port: 5505", &[], "gw:14506"), "gw:5505");
         assert_eq!(
-            fanout("publish_port: {gw: 5505, 'gw:14506': 14505}", &[], "gw:4506"),
+            fanout_address("", &[("SALTERN_MINION_PUBLISH_PORT", "5505")], "gw:4506"),
             "gw:5505"
         );
-        assert_eq!(fanout("publish_port:\n  gw:14506: 14505", &[], "gw:14506"), "gw:14505");
-        assert_eq!(fanout("publish_port: {'gw:14506': 14505}", &[], "m2:4506"), "m2:4505");
+        assert_eq!(
+            fanout_address("publish_port: {gw: 5505, 'gw:14506': 14505}", &[], "gw:4506"),
+            "gw:5505"
+        );
+        assert_eq!(fanout_address("publish_port:\n  gw:14506: 14505", &[], "gw:14506"), "gw:14505");
+        assert_eq!(fanout_address("publish_port: {'gw:14506': 14505}", &[], "m2:4506"), "m2:4505");
 
+        // Invalid values are rejected with a reason.
         for (yaml, expected) in [
             ("publish_port: 0", "publish_port: 0 is not a port"),
             ("publish_port: 70000", "70000 is not a port"),

@@ -1,7 +1,7 @@
-//! Renders each SLS with both engines, from the same grains and pillar, and names the first
-//! difference.
+//! Renders each SLS with both Saltern and stock Salt, from the same grains and pillar, and reports
+//! the first difference in each.
 //!
-//! **Invariants.** No value of a pillar file is shown.
+//! Findings never show a value from a pillar file.
 
 use super::findings::{FILES, Findings, PILLAR};
 use super::render::{Rendered, sls_names, without_includes};
@@ -15,42 +15,49 @@ use saltern_wire::{Map, Value};
 use std::io;
 use std::sync::Arc;
 
-/// One of the two trees, as stock Salt gets it.
+/// The state tree or the pillar tree, served to stock Salt for a comparison.
 struct Side<'a> {
     subject: &'a Subject<'a>,
+    /// The prefix that identifies this tree's paths in findings.
     name: &'static str,
     tree: &'a Arc<dyn Tree>,
 }
 
-/// Tells how many renderings were the same.
+/// Compares Saltern's rendering with stock Salt's for each SLS in `rendered`, each pillar SLS and
+/// both top files. Adds differences to `findings`, and returns the number of identical renderings.
+///
+/// `new_bridge` starts a Salt process. Fails if Salt does not start or a tree cannot be read.
 pub(super) fn all(
     subject: &Subject<'_>,
     rendered: &[Rendered],
-    bridge: &dyn Fn() -> Bridge,
+    new_bridge: &dyn Fn() -> Bridge,
     findings: &mut Findings,
 ) -> io::Result<usize> {
     let Some(first) = rendered.first() else { return Ok(0) };
     let files = Side { subject, name: FILES, tree: &subject.files };
-    let mut salt = bridge();
-    let mut same = 0;
+    let mut salt = new_bridge();
+    let mut identical = 0;
 
-    // A Salt that does not start is no difference of the tree.
+    // Start Salt first, so that a failure to start is an error and not a finding about the tree.
     salt.request(&first.minion, &Request::Reload, &files).map_err(io::Error::other)?;
     for Rendered { minion, sls } in rendered {
         for sls in sls.iter().map(String::as_str).chain(["top"]) {
-            same += usize::from(files.compare(&mut salt, minion, sls, findings)?);
+            identical += usize::from(files.compare(&mut salt, minion, sls, findings)?);
         }
     }
 
+    // The comparison has covered the files that only Salt can render. Now check that Salt has each
+    // state function that is not built in.
     findings.unseen.clear();
     for (function, place) in std::mem::take(&mut findings.foreign) {
-        let lacks = salt.request(
+        let response = salt.request(
             &first.minion,
             &Request::Lacks { function: &function, state: true },
             &files,
         );
 
-        if let Ok(Value::String(reason)) | Err(reason) = lacks.map_err(|error| error.to_string()) {
+        if let Ok(Value::String(reason)) | Err(reason) = response.map_err(|error| error.to_string())
+        {
             findings.add(
                 Unknown,
                 FILES,
@@ -60,19 +67,24 @@ pub(super) fn all(
         }
     }
 
+    // Compare the pillar tree in a new Salt process.
     let pillar = Side { subject, name: PILLAR, tree: &subject.pillar };
-    let mut salt = bridge();
+    let mut salt = new_bridge();
     for minion in subject.minions {
         for sls in sls_names(&subject.pillar)?.iter().map(String::as_str).chain(["top"]) {
-            same += usize::from(pillar.compare(&mut salt, minion, sls, findings)?);
+            identical += usize::from(pillar.compare(&mut salt, minion, sls, findings)?);
         }
     }
 
-    Ok(same)
+    Ok(identical)
 }
 
 impl Side<'_> {
-    /// Whether both engines give the same data.
+    /// Renders the SLS `sls` for `minion` with both Saltern and stock Salt, and returns whether the
+    /// data is identical.
+    ///
+    /// A difference is added to `findings`. A missing or encrypted file is skipped and returns
+    /// `false`.
     fn compare(
         &self,
         salt: &mut Bridge,
@@ -82,7 +94,7 @@ impl Side<'_> {
     ) -> io::Result<bool> {
         let Some((path, source)) = self.tree.sls(BASE, sls)? else { return Ok(false) };
 
-        // The keys are on the masters.
+        // Skip files encrypted with GPG or SOPS, because only the masters have the keys.
         if source.lines().next().is_some_and(|first| first.ends_with("gpg"))
             || source.contains("\nsops:\n")
         {
@@ -92,7 +104,8 @@ impl Side<'_> {
         let renderer = Renderer::new(self.tree.clone(), self.subject.host.clone(), minion);
         let ours = renderer.document(BASE, sls, &path, &source, &data::Value::UNDEFINED);
 
-        // Templates change the pillar, and both sides are to begin each SLS with the same one.
+        // Templates can modify the pillar. Reset Salt's copy, so that both engines start with the
+        // same one.
         salt.forget_minion();
 
         let request = Request::Render {
@@ -103,22 +116,30 @@ impl Side<'_> {
             names: Value::Null,
         };
 
-        let head = Place { file: path.clone(), line: 1 };
-        let is_unseen = self.name == FILES && findings.unseen.contains(&path);
-        let (kind, place, how) = match (salt.request(minion, &request, self), ours) {
-            (Ok(theirs), Ok(ours)) => {
-                let theirs = if theirs.is_null() { Map::new().into() } else { theirs };
-                let Some((keys, how)) = difference(&theirs, &to_json(&ours.data)) else {
+        // Turn the two results into a finding, unless they agree or there is nothing to report.
+        let file_start = Place { file: path.clone(), line: 1 };
+        let is_unvalidated = self.name == FILES && findings.unseen.contains(&path);
+        let (kind, place, description) = match (salt.request(minion, &request, self), ours) {
+            (Ok(salt_data), Ok(ours)) => {
+                let salt_data = if salt_data.is_null() { Map::new().into() } else { salt_data };
+                let Some((keys, description)) = difference(&salt_data, &to_json(&ours.data)) else {
                     return Ok(true);
                 };
                 let place =
                     ours.place(&keys.iter().take(2).map(String::as_str).collect::<Vec<_>>());
-                (Mismatch, place, format!("at {}: {}", keys.join(":"), self.shown(&how)))
+                (Mismatch, place, format!("at {}: {}", keys.join(":"), self.shown(&description)))
             }
-            (Ok(theirs), Err(error)) if is_unseen && error.needs_bridge() => {
-                let document = Document::of(from_json(&theirs, true));
-                return without_includes(self.subject, &renderer, document, Some(&head), findings)
-                    .map(|()| false);
+            // Only Salt can render this file, so validate the states in Salt's output.
+            (Ok(salt_data), Err(error)) if is_unvalidated && error.needs_bridge() => {
+                let document = Document::of(from_json(&salt_data, true));
+                return without_includes(
+                    self.subject,
+                    &renderer,
+                    document,
+                    Some(&file_start),
+                    findings,
+                )
+                .map(|()| false);
             }
             (Ok(_), Err(error)) if !error.needs_bridge() => (
                 Mismatch,
@@ -127,24 +148,27 @@ impl Side<'_> {
             ),
             (Err(cause), Ok(_)) => (
                 Unknown,
-                head,
+                file_start,
                 format!("only Saltern renders it: {}", self.shown(&cause.to_string())),
             ),
             (Err(cause), Err(error)) if error.needs_bridge() => (
                 Unknown,
-                head,
+                file_start,
                 format!("Salt does not render it either: {}", self.shown(&cause.to_string())),
             ),
             (_, Err(_)) => return Ok(false),
         };
 
-        if !findings.names(self.name, &place, &how) {
-            findings.add(kind, self.name, &place, format!("for {} {how}", id(minion)));
+        // Report each difference once, even if several minions have it.
+        if !findings.names(self.name, &place, &description) {
+            findings.add(kind, self.name, &place, format!("for {} {description}", id(minion)));
         }
 
         Ok(false)
     }
 
+    /// Returns the part of `text` that may appear in a finding. This is its first line for the
+    /// state tree, and a placeholder for the pillar tree, which may contain secrets.
     fn shown<'a>(&self, text: &'a str) -> &'a str {
         if self.name == PILLAR {
             "(values of the pillar are not shown)"
@@ -170,24 +194,31 @@ impl Peer for Side<'_> {
     }
 }
 
-/// The keys that lead to the first difference, and both sides of it. The order of keys counts: it
-/// is the order of states.
+/// Finds the first difference between stock Salt's data and Saltern's. Returns the path of keys
+/// that leads to it and a description of both sides, or `None` if the data is equal.
+///
+/// The order of keys is significant, because it determines the order of states.
 fn difference(salt: &Value, ours: &Value) -> Option<(Vec<String>, String)> {
-    let below = |key: String, (keys, how): (Vec<String>, String)| ([vec![key], keys].concat(), how);
+    let prepend_key = |key: String, (keys, description): (Vec<String>, String)| {
+        ([vec![key], keys].concat(), description)
+    };
     match (salt, ours) {
-        (Value::Object(a), Value::Object(b)) if a.keys().eq(b.keys()) => {
-            a.iter().find_map(|(key, value)| Some(below(key.clone(), difference(value, &b[key])?)))
-        }
+        (Value::Object(a), Value::Object(b)) if a.keys().eq(b.keys()) => a
+            .iter()
+            .find_map(|(key, value)| Some(prepend_key(key.clone(), difference(value, &b[key])?))),
         (Value::Object(a), Value::Object(b)) => {
             let common = a.keys().zip(b.keys()).take_while(|(a, b)| a == b).count();
             let [a, b] = [a, b].map(|map| map.keys().nth(common).map_or("(none)", String::as_str));
             Some((vec![b.into()], format!("Salt has the key {a}, Saltern {b}")))
         }
         (Value::Array(a), Value::Array(b)) if a.len() == b.len() => {
-            (0..a.len()).find_map(|at| Some(below(at.to_string(), difference(&a[at], &b[at])?)))
+            (0..a.len()).find_map(|index| {
+                Some(prepend_key(index.to_string(), difference(&a[index], &b[index])?))
+            })
         }
         _ if salt == ours => None,
         _ => {
+            // Show up to 90 characters of each value, starting 30 before the first that differs.
             let [a, b] = [salt, ours].map(Value::to_string);
             let common = a.chars().zip(b.chars()).take_while(|(a, b)| a == b).count();
             let [a, b] = [a, b].map(|text| {

@@ -1,27 +1,31 @@
-//! What an assessment has found so far, and the verdict on it.
+//! Collects the findings of an assessment and derives its verdict.
 
 use saltern_sls::{Error, ErrorKind, Place};
 use saltern_wire::migration::{Assessment, Finding, FindingKind};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What stands before the paths of the state tree.
+/// The prefix of state tree paths in findings.
 pub(super) const FILES: &str = "";
 
-/// What stands before the paths of the pillar tree.
+/// The prefix of pillar tree paths in findings.
 pub(super) const PILLAR: &str = "pillar:";
 
+/// The results that an assessment has collected so far.
 #[derive(Default)]
 pub(super) struct Findings {
     all: BTreeSet<Finding>,
-    /// By state function that is built in: file and line.
+    /// The built-in state functions in use, each with the file and line of every use.
     pub native: BTreeMap<String, BTreeSet<(String, usize)>>,
-    /// By state function that is not: its first place.
+    /// The state functions in use that are not built in, each with the location of its first use.
     pub foreign: BTreeMap<String, Place>,
-    /// The SLS files that only Salt renders, as long as their states have not been judged.
+    /// The paths of SLS files that only stock Salt can render, and whose states have not been
+    /// validated yet.
     pub unseen: BTreeSet<String>,
 }
 
 impl Findings {
+    /// Records a finding at `place`. `tree` is the path prefix that identifies the state tree or
+    /// the pillar tree.
     pub(super) fn add(
         &mut self,
         kind: FindingKind,
@@ -51,7 +55,9 @@ impl Findings {
         self.add(kind, tree, &error.place, error.summary());
     }
 
-    /// Takes back that the bridge would mend `what`, and tells whether a rendering came to it.
+    /// Removes the finding that the feature `what` at `place` needs the bridge.
+    ///
+    /// Returns whether there was such a finding, which means that a rendering reached this place.
     pub(super) fn withdraw(&mut self, tree: &str, place: &Place, what: &str) -> bool {
         let file = format!("{tree}{}", place.file);
         self.all.remove(&Finding {
@@ -78,27 +84,31 @@ impl Findings {
         self.all.iter().filter(move |found| found.line == line && found.file == file)
     }
 
+    /// Converts the findings into an [`Assessment`] with a verdict on whether the tree is ready for
+    /// a switch to Saltern.
     pub(super) fn conclude(mut self) -> Assessment {
         for file in std::mem::take(&mut self.unseen) {
             let message = "only Salt renders it: --against-salt judges its states";
             self.add(FindingKind::Unknown, FILES, &Place { file, line: 1 }, message);
         }
 
-        // An SLS that refuses a highstate is tried alone too.
+        // An SLS that fails in a highstate is also rendered on its own, which reports the same
+        // error as unknown. Drop those duplicates.
         let refused: Vec<_> =
             self.all.iter().filter(|found| found.kind == FindingKind::Refused).cloned().collect();
         for found in refused {
             self.all.remove(&Finding { kind: FindingKind::Unknown, ..found });
         }
 
+        // The most serious kind of finding determines the verdict.
         let count = |kind| self.all.iter().filter(|found| found.kind == kind).count();
         let places = |count| if count == 1 { "1 place".into() } else { format!("{count} places") };
-        let wrong = count(FindingKind::Refused) + count(FindingKind::Mismatch);
+        let blocking = count(FindingKind::Refused) + count(FindingKind::Mismatch);
         let unknown = count(FindingKind::Unknown);
         let verdict =
-            match (wrong, unknown, count(FindingKind::Bridge), count(FindingKind::Unreached)) {
+            match (blocking, unknown, count(FindingKind::Bridge), count(FindingKind::Unreached)) {
                 (1.., ..) => {
-                    format!("Do not switch yet: {} would not run as under Salt.", places(wrong))
+                    format!("Do not switch yet: {} would not run as under Salt.", places(blocking))
                 }
                 (0, 1.., ..) => format!(
                     "Run shadow mode before you switch: {} could not be judged here.",
@@ -113,17 +123,17 @@ impl Findings {
                 (0, 0, 0, 0) => "Switch: everything is built in.".into(),
             };
 
-        let written = |places: BTreeSet<(String, usize)>| {
+        let format_places = |places: BTreeSet<(String, usize)>| {
             places.iter().map(|(file, line)| format!("{file}:{line}")).collect()
         };
         Assessment {
             native: self
                 .native
                 .into_iter()
-                .map(|(function, places)| (function, written(places)))
+                .map(|(function, places)| (function, format_places(places)))
                 .collect(),
             findings: self.all.into_iter().collect(),
-            ready: wrong + unknown == 0,
+            ready: blocking + unknown == 0,
             verdict,
             ..Assessment::default()
         }

@@ -1,17 +1,18 @@
-//! What would become of a Salt tree under Saltern, found out without running it.
+//! Assesses how a Salt tree would behave under Saltern, without running it.
 //!
-//! ```text
-//!   for each minion   pillar ── top ── compile ── judge each state and its templates     exact, for these minions
-//!   each other SLS    alone, for the first minion
-//!   every file        read as text                                                       all branches, by their looks
-//!   against Salt      each of those SLS once more, by stock Salt
-//! ```
+//! An assessment has up to four passes:
 //!
-//! **Invariants.** No state runs. States are judged by the code that refuses a real run. What could
-//! not be judged is reported as unknown and counts against a switch.
+//! 1. For each given minion, render its pillar and top file, compile its highstate, and validate
+//!    each state and its templates. The result is exact for these minions.
+//! 2. Render every remaining SLS on its own, for the first minion.
+//! 3. Scan every file as text. This covers all template branches, but only by pattern matching.
+//! 4. Optionally, render each of those SLS again with stock Salt, and compare the results.
 //!
-//! **Caveats.** Functions that only read answer for this machine, not for the minion. A name that a
-//! template puts together is found only where a rendering comes to it.
+//! No state runs. States are validated by the same code that rejects them in a real run. Anything
+//! that cannot be validated is reported as unknown, and counts against switching to Saltern.
+//!
+//! Read-only functions that templates call run on this machine, not on the assessed minion. A
+//! function name that a template builds dynamically is found only if a rendering reaches it.
 
 mod against;
 mod findings;
@@ -32,38 +33,48 @@ use saltern_wire::migration::Assessment;
 use std::io;
 use std::sync::Arc;
 
-/// A tree, and what the minion's program knows.
+/// The input of an assessment, consisting of the trees to assess, the minions to render them for,
+/// and the functions that are built in.
 pub struct Subject<'a> {
     /// The state tree, in the environment `base`.
     pub files: Arc<dyn Tree>,
-    /// The section of the top file that is meant, if one was named. Both trees are there under that
-    /// name too.
+    /// The environment to select from the top file, if the operator named one. Both trees are then
+    /// available under that name as well as under `base`.
     pub environment: Option<&'a str>,
     /// The pillar tree.
     pub pillar: Arc<dyn Tree>,
-    /// The Python of the state tree.
+    /// The custom Python modules in the state tree, such as `_modules` and `_grains`.
     pub own: &'a OwnPython,
-    /// For whom it is rendered.
+    /// The minions for which the trees are rendered.
     pub minions: &'a [Minion],
-    /// The built-in execution functions.
+    /// The execution functions that templates in the state tree can call.
     pub host: Arc<dyn Host>,
-    /// The same for the pillar.
+    /// The execution functions that templates in the pillar tree can call.
     pub pillar_host: Arc<dyn Host>,
-    /// Whether there is a built-in state function of this name.
+    /// A function that returns whether a state function with the given name is built in.
     pub has_state: fn(&str) -> bool,
-    /// Why a minion without the bridge would refuse a state.
+    /// A function that returns the errors with which a minion without the bridge would reject a
+    /// state.
     pub judge: &'a dyn Fn(&State) -> Vec<Error>,
 }
 
-/// Assesses a tree. With `salt`, which gives a bridge for each tree, every SLS is rendered by stock
-/// Salt too.
-pub fn assess(subject: &Subject<'_>, salt: Option<&dyn Fn() -> Bridge>) -> io::Result<Assessment> {
+/// Assesses how a Salt tree would behave under Saltern, and returns the findings and a verdict.
+///
+/// If `new_bridge` is given, every SLS is also rendered by stock Salt and compared. It is called
+/// once per tree to start a Salt process.
+///
+/// Fails if a tree cannot be read or stock Salt does not start.
+pub fn assess(
+    subject: &Subject<'_>,
+    new_bridge: Option<&dyn Fn() -> Bridge>,
+) -> io::Result<Assessment> {
     let mut findings = Findings::default();
     let rendered = render::all(subject, &mut findings)?;
     read::all(subject, &mut findings)?;
 
-    let same_as_salt =
-        salt.map(|bridge| against::all(subject, &rendered, bridge, &mut findings)).transpose()?;
+    let same_as_salt = new_bridge
+        .map(|bridge| against::all(subject, &rendered, bridge, &mut findings))
+        .transpose()?;
     let sls = render::sls_names(&subject.files)?.len();
     Ok(Assessment {
         minions: subject.minions.iter().map(id).collect(),
@@ -73,6 +84,7 @@ pub fn assess(subject: &Subject<'_>, salt: Option<&dyn Fn() -> Bridge>) -> io::R
     })
 }
 
+/// Returns the ID of `minion`.
 fn id(minion: &Minion) -> String {
     minion.options.get_attr("id").unwrap_or_default().to_string()
 }

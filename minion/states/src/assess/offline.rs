@@ -1,4 +1,4 @@
-//! A host for renderings that are only trials.
+//! A template host for trial renderings, which must have no side effects.
 
 use saltern_sls::pillar::{HOST_FUNCTIONS, MINE_FUNCTIONS};
 use saltern_sls::{Decrypt, Error, ErrorKind, Host, Renderer};
@@ -6,17 +6,18 @@ use saltern_wire::Value;
 use saltern_wire::function::Invocation;
 use std::sync::Arc;
 
-/// Ends the message of a call that a real run might have answered.
+/// The suffix of the error message for a function call that might succeed in a real run.
 const MARK: &str = "(only a run on the minion can tell)";
 
-/// A host that logs nothing, and runs only some functions.
+/// A wrapper around a template host for trial renderings. It discards log messages and runs only
+/// permitted functions.
 pub struct Offline {
-    /// The real one.
+    /// The real host that runs the permitted functions.
     pub host: Arc<dyn Host>,
-    /// Whether a function may run.
+    /// A function that returns whether the execution function with the given name may run.
     pub may_run: fn(&str) -> bool,
-    /// Whether it stands for a master, which has few functions. Encrypted values pass, and are not
-    /// decrypted.
+    /// Whether this host imitates a master that renders pillar. It then offers only the few
+    /// functions that masters have, and accepts encrypted values without decrypting them.
     pub for_pillar: bool,
 }
 

@@ -1,4 +1,5 @@
-//! Reads every file as text, for the Python of the tree and for branches that no rendering took.
+//! The assessment pass that reads every file as text. It finds custom Python modules, and problems
+//! in template branches that no rendering reached.
 
 use super::findings::{FILES, Findings, PILLAR};
 use super::scan::{self, Tag};
@@ -8,7 +9,7 @@ use saltern_sls::{BASE, Place, Renderer, pillar};
 use saltern_wire::migration::FindingKind::{Bridge, Differs, Exposed, Refused, Unreached};
 use std::io;
 
-/// Directories of Python for Salt's daemons, which Saltern does not load.
+/// The directories of custom Python modules for Salt's daemons. Saltern does not load them.
 const UNLOADED: [&str; 10] = [
     "_auth",
     "_beacons",
@@ -22,9 +23,14 @@ const UNLOADED: [&str; 10] = [
     "_wheel",
 ];
 
+/// Scans all files of the state tree and the pillar tree as text, and adds the results to
+/// `findings`. Also reports pillar that a minion could obtain by forging a grain.
+///
+/// Fails if a tree cannot be read.
 pub(super) fn all(subject: &Subject<'_>, findings: &mut Findings) -> io::Result<()> {
+    // Report targets in the pillar's top file that a minion can match by forging its grains.
     for minion in subject.minions {
-        // A top file that does not render has been reported.
+        // Errors are ignored here, because the rendering pass has already reported them.
         let exposed = pillar::exposed(&Renderer::new(
             subject.pillar.clone(),
             subject.pillar_host.clone(),
@@ -41,6 +47,7 @@ pub(super) fn all(subject: &Subject<'_>, findings: &mut Findings) -> io::Result<
         }
     }
 
+    // Scan every file, except documentation and hidden top-level entries.
     for (name, tree) in [(FILES, &subject.files), (PILLAR, &subject.pillar)] {
         for file in tree
             .list(BASE)?
@@ -56,6 +63,7 @@ pub(super) fn all(subject: &Subject<'_>, findings: &mut Findings) -> io::Result<
         }
     }
 
+    // Report custom functions that have the name of a built-in function.
     for (function, place) in
         subject.own.functions.iter().filter(|(function, _)| subject.host.has(function))
     {
@@ -70,6 +78,8 @@ pub(super) fn all(subject: &Subject<'_>, findings: &mut Findings) -> io::Result<
     Ok(())
 }
 
+/// Adds a finding for a custom Python file, according to its top-level directory such as `_grains`
+/// or `_modules`.
 fn python(tree: &str, place: &Place, findings: &mut Findings) {
     match place.file.split('/').next().unwrap_or_default() {
         "_grains" => findings.add(Bridge, tree, place, "grains in Python"),
@@ -89,26 +99,33 @@ fn python(tree: &str, place: &Place, findings: &mut Findings) {
     }
 }
 
+/// Scans the text of one file for functions, filters, renderers and states that are not built in,
+/// and adds them to `findings`. In pillar files, also reports logic that depends on grains.
+///
+/// `tree` is the path prefix that identifies the state tree or the pillar tree.
 fn text(subject: &Subject<'_>, tree: &str, file: &str, source: &str, findings: &mut Findings) {
     let at = |line| Place { file: file.into(), line };
-    let mut foreign = Vec::new();
+    let mut not_built_in = Vec::new();
     let host = if tree == PILLAR { &subject.pillar_host } else { &subject.host };
+
+    // Check the functions and filters in every Jinja tag.
     for tag in scan::tags(source) {
         for used in
             tag.uses().filter(|used| tree == PILLAR && pillar::HOST_FUNCTIONS.contains(&used.name))
         {
-            let how = format!("masters run {} only with `pillar_host_access: true`", used.name);
-            findings.add(Differs, tree, &at(used.line), how);
+            let message = format!("masters run {} only with `pillar_host_access: true`", used.name);
+            findings.add(Differs, tree, &at(used.line), message);
         }
 
         for used in tag.uses().filter(|used| !host.has(used.name)) {
             let place = at(used.line);
             let what = used.what();
+            // The bridge cannot help with a function that needs Salt's daemons.
             if needs_daemons(used.name) {
                 let kind = if findings.withdraw(tree, &place, &what) { Refused } else { Unreached };
                 findings.add(kind, tree, &place, format!("{what} needs Salt's own daemons"));
             }
-            foreign.push((place, what));
+            not_built_in.push((place, what));
         }
 
         if tree == PILLAR && decides_by_grain(&tag) && !findings.has(Exposed, tree, &at(tag.line)) {
@@ -116,46 +133,53 @@ fn text(subject: &Subject<'_>, tree: &str, file: &str, source: &str, findings: &
         }
     }
 
+    // Check the renderers in the shebang line and, if they are built in, the state functions.
     if file.ends_with(".sls") {
-        let pipe = source
+        let renderers = source
             .lines()
             .next()
             .and_then(|line| line.strip_prefix("#!"))
-            .filter(|pipe| !is_built_in(pipe));
-        foreign.extend(pipe.map(|pipe| (at(1), format!("the renderer '{pipe}'"))));
-        let states = if tree == FILES && file != "top.sls" && pipe.is_none() {
+            .filter(|renderers| !is_built_in(renderers));
+        not_built_in
+            .extend(renderers.map(|renderers| (at(1), format!("the renderer '{renderers}'"))));
+        let states = if tree == FILES && file != "top.sls" && renderers.is_none() {
             scan::state_functions(source)
         } else {
             Vec::new()
         };
         let states = states.iter().filter(|used| !(subject.has_state)(used.name));
-        foreign.extend(
+        not_built_in.extend(
             states.map(|used| (at(used.line), format!("the state function '{}'", used.name))),
         );
     }
 
-    for (place, what) in foreign {
+    // Whatever the rendering pass has not reported is in a branch that no minion reached.
+    for (place, what) in not_built_in {
         if !findings.names(tree, &place, &what) {
             findings.add(Unreached, tree, &place, what);
         }
     }
 }
 
-fn is_built_in(pipe: &str) -> bool {
-    pipe.starts_with('/')
-        || pipe
+/// Returns whether every renderer in an SLS shebang such as `jinja|yaml` is built in. A shebang
+/// that starts with `/` names an interpreter instead of renderers, and is accepted.
+fn is_built_in(shebang: &str) -> bool {
+    shebang.starts_with('/')
+        || shebang
             .split(['|', '_'])
-            .all(|step| ["jinja", "yaml", "json", "gpg"].contains(&step.trim()))
+            .all(|renderer| ["jinja", "yaml", "json", "gpg"].contains(&renderer.trim()))
 }
 
-/// Whether a tag does more with a grain than print it. Masters set `id` and `labels` themselves.
+/// Returns whether a Jinja tag uses a grain for more than printing it. The grains `id` and `labels`
+/// do not count, because the masters set them and a minion cannot forge them.
 fn decides_by_grain(tag: &Tag<'_>) -> bool {
     let words: Vec<&str> = tag
         .text
         .split(|c: char| !c.is_alphanumeric() && c != '_')
         .filter(|word| !matches!(*word, "" | "get"))
         .collect();
-    let invented =
-        |at: usize| words[at] == "grains" && !matches!(words.get(at + 1), Some(&("id" | "labels")));
-    !tag.word().starts_with("grains") && (0..words.len()).any(invented)
+    let is_forgeable_grain = |index: usize| {
+        words[index] == "grains" && !matches!(words.get(index + 1), Some(&("id" | "labels")))
+    };
+    !tag.word().starts_with("grains") && (0..words.len()).any(is_forgeable_grain)
 }

@@ -1,4 +1,5 @@
-//! Renders and compiles the tree as its minions would, and judges each state.
+//! The assessment pass that renders and compiles the state tree as each minion would, and validates
+//! every state.
 
 use super::findings::{FILES, Findings, PILLAR};
 use super::{FileTemplate, Subject};
@@ -11,55 +12,65 @@ use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 
-/// Arguments that work in another way than under Salt.
+/// The state arguments that behave differently than in Salt, each with the message of its finding.
 const DIFFERENT: [(&str, &str); 2] = [
     ("parallel", "parallel: states run one after the other"),
     ("aggregate", "aggregate: only neighbouring pkg.installed are joined"),
 ];
 
-/// A minion with its pillar, and the SLS that were rendered for it.
+/// A minion with its rendered pillar, and the names of the SLS that were rendered for it.
 pub(super) struct Rendered {
     pub minion: Minion,
     pub sls: BTreeSet<String>,
 }
 
+/// Compiles the highstate of every minion, then renders each SLS that no highstate includes.
+/// Problems are added to `findings`.
+///
+/// Returns each minion with its pillar and the SLS that were rendered for it. Fails if a tree
+/// cannot be read.
 pub(super) fn all(subject: &Subject<'_>, findings: &mut Findings) -> io::Result<Vec<Rendered>> {
-    let mut all = Vec::new();
+    let mut minions = Vec::new();
     for minion in subject.minions {
-        all.push(highstate(subject, minion, findings)?);
+        minions.push(highstate(subject, minion, findings)?);
     }
 
-    if all.iter().all(|rendered| rendered.sls.is_empty())
+    if minions.iter().all(|rendered| rendered.sls.is_empty())
         && subject.files.read(BASE, TOP)?.is_some()
     {
         let message = "no highstate was compiled: name minions that get states with --grains";
         findings.add(Unknown, FILES, &Place { file: TOP.into(), line: 1 }, message);
     }
 
-    let mut others = sls_names(&subject.files)?;
+    let mut remaining_sls = sls_names(&subject.files)?;
 
-    // Formulas keep the pillars and top files of their own tests among their states.
-    others.retain(|sls| {
+    // Skip the pillars and top files that formulas keep among their states for their own tests.
+    remaining_sls.retain(|sls| {
         !sls.contains(".pillar.") && !sls.starts_with("pillar.") && !sls.ends_with(".top")
     });
-    others.retain(|sls| !all.iter().any(|rendered| rendered.sls.contains(sls)));
+    remaining_sls.retain(|sls| !minions.iter().any(|rendered| rendered.sls.contains(sls)));
 
-    let Some(first) = all.first_mut() else { return Ok(all) };
-    for sls in others {
+    // Render the remaining SLS one by one, for the first minion.
+    let Some(first) = minions.first_mut() else { return Ok(minions) };
+    for sls in remaining_sls {
         let renderer = Renderer::new(subject.files.clone(), subject.host.clone(), &first.minion);
-        // Alone it may lack the pillar and the requisites that it gets where it is used, so it is
-        // not put into order.
+        // On its own, an SLS may lack the pillar and requisites that it has in real use. Its states
+        // are therefore only gathered, and not ordered.
         match High::gather(
             &renderer,
             &[Wanted { environment: BASE.into(), sls: sls.clone(), ..Wanted::default() }],
         ) {
             Ok(high) => {
-                let mut own =
+                let own_states =
                     high.states().filter(|state| state.sls == sls && !state.function.is_empty());
-                own.try_for_each(|state| judge(subject, &renderer, &state, findings))?;
+                for state in own_states {
+                    judge(subject, &renderer, &state, findings)?;
+                }
             }
             Err(errors) => {
-                errors.iter().for_each(|error| findings.error(Unknown, FILES, error));
+                for error in &errors {
+                    findings.error(Unknown, FILES, error);
+                }
                 alone(subject, &renderer, &sls, findings)?;
             }
         }
@@ -67,11 +78,13 @@ pub(super) fn all(subject: &Subject<'_>, findings: &mut Findings) -> io::Result<
         first.sls.insert(sls);
     }
 
-    Ok(all)
+    Ok(minions)
 }
 
-/// Judges the states of one SLS, whatever is wrong with those that it includes. Its own errors have
-/// been reported.
+/// Validates the states of one SLS, regardless of errors in the SLS that it includes.
+///
+/// The caller has already reported this SLS's rendering errors. If only stock Salt can render it,
+/// it is recorded as not yet validated.
 fn alone(
     subject: &Subject<'_>,
     renderer: &Renderer,
@@ -88,7 +101,10 @@ fn alone(
     Ok(())
 }
 
-/// Judges the states of a document. `place` is for one that knows no lines.
+/// Validates the states of a rendered SLS document, ignoring its `include` list.
+///
+/// If `place` is given, all findings are reported there. This is for documents without line
+/// numbers, such as those that stock Salt rendered.
 pub(super) fn without_includes(
     subject: &Subject<'_>,
     renderer: &Renderer,
@@ -96,20 +112,24 @@ pub(super) fn without_includes(
     place: Option<&Place>,
     findings: &mut Findings,
 ) -> io::Result<()> {
-    let placed = |own: &Place| place.unwrap_or(own).clone();
+    let reported_place = |original: &Place| place.unwrap_or(original).clone();
     document.data =
         map_of(pairs(&document.data).into_iter().filter(|(id, _)| id.as_str() != Some("include")));
 
     match High::of(renderer, BASE, &document) {
         Ok(high) => {
             for mut state in high.states().filter(|state| !state.function.is_empty()) {
-                state.place = placed(&state.place);
+                state.place = reported_place(&state.place);
                 judge(subject, renderer, &state, findings)?;
             }
         }
         Err(errors) => {
             for error in errors {
-                findings.error(Unknown, FILES, &Error { place: placed(&error.place), ..error });
+                findings.error(
+                    Unknown,
+                    FILES,
+                    &Error { place: reported_place(&error.place), ..error },
+                );
             }
         }
     }
@@ -117,7 +137,8 @@ pub(super) fn without_includes(
     Ok(())
 }
 
-/// The SLS of a tree that a name leads to, without the top file.
+/// Returns the dotted names of all SLS in the tree's `base` environment. Leaves out the top file,
+/// and files that no name can refer to because their path contains a dot.
 pub(super) fn sls_names(tree: &Arc<dyn Tree>) -> io::Result<BTreeSet<String>> {
     let paths = tree.list(BASE)?;
     let stems = paths
@@ -129,6 +150,10 @@ pub(super) fn sls_names(tree: &Arc<dyn Tree>) -> io::Result<BTreeSet<String>> {
         .collect())
 }
 
+/// Renders the pillar of `minion`, compiles its highstate and validates each state. Problems are
+/// added to `findings`.
+///
+/// Returns the minion with its pillar and the SLS that its highstate reached.
 fn highstate(
     subject: &Subject<'_>,
     minion: &Minion,
@@ -136,29 +161,39 @@ fn highstate(
 ) -> io::Result<Rendered> {
     let mut rendered = Rendered { minion: minion.clone(), sls: BTreeSet::new() };
 
-    // What fails without the tree's own grains, or without its pillar, may work with them.
-    let mut gravity: FindingKind = if subject.own.grains().is_some() { Unknown } else { Refused };
+    // An error normally means that a real run would be refused. But if custom Python grains or the
+    // pillar are missing here, a real run may work, so the error counts as unknown.
+    let mut severity: FindingKind = if subject.own.grains().is_some() { Unknown } else { Refused };
     match pillar::render(
         &Renderer::new(subject.pillar.clone(), subject.pillar_host.clone(), minion),
         None,
     ) {
         Ok(pillar) => rendered.minion.pillar = pillar,
-        Err(error) => findings.error(std::mem::replace(&mut gravity, Unknown), PILLAR, &error),
+        Err(error) => {
+            findings.error(severity, PILLAR, &error);
+            severity = Unknown;
+        }
     }
 
     let renderer = Renderer::new(subject.files.clone(), subject.host.clone(), &rendered.minion);
     let wanted = wanted(subject, &renderer, findings).unwrap_or_else(|error| {
-        findings.error(gravity, FILES, &error);
+        findings.error(severity, FILES, &error);
         Vec::new()
     });
 
     match High::gather(&renderer, &wanted).and_then(High::compile) {
         Ok(low) => {
-            low.states().try_for_each(|state| judge(subject, &renderer, state, findings))?;
+            for state in low.states() {
+                judge(subject, &renderer, state, findings)?;
+            }
             rendered.sls.extend(low.states().map(|state| state.sls.clone()));
         }
         Err(errors) => {
-            errors.iter().for_each(|error| findings.error(gravity, FILES, error));
+            for error in &errors {
+                findings.error(severity, FILES, error);
+            }
+
+            // The highstate does not compile, so validate each of its SLS separately.
             for (_, sls) in High::reached(&renderer, &wanted).0 {
                 alone(subject, &renderer, &sls, findings)?;
                 rendered.sls.insert(sls);
@@ -169,7 +204,8 @@ fn highstate(
     Ok(rendered)
 }
 
-/// What the top file gives to a minion in the one environment that is here.
+/// Returns the SLS that the top file assigns to the renderer's minion in the assessed environment.
+/// SLS in other environments are reported as unknown.
 fn wanted(
     subject: &Subject<'_>,
     renderer: &Renderer,
@@ -177,7 +213,7 @@ fn wanted(
 ) -> Result<Vec<Wanted>, Error> {
     let all = top::select(renderer, TOP, subject.environment)?;
     let (here, elsewhere): (Vec<_>, Vec<_>) =
-        all.into_iter().partition(|one| one.environment == subject.environment.unwrap_or(BASE));
+        all.into_iter().partition(|entry| entry.environment == subject.environment.unwrap_or(BASE));
     for Wanted { environment, place, .. } in elsewhere {
         let message = format!(
             "the environment '{environment}': assess the directories of each one with --saltenv"
@@ -187,6 +223,8 @@ fn wanted(
     Ok(here)
 }
 
+/// Validates one state and records the results in `findings`. If the state is valid and built in,
+/// its file templates are rendered too.
 fn judge(
     subject: &Subject<'_>,
     renderer: &Renderer,
@@ -195,9 +233,12 @@ fn judge(
 ) -> io::Result<()> {
     let errors = (subject.judge)(state);
     let function = state.full_function();
-    errors.iter().for_each(|error| findings.error(Refused, FILES, error));
-    for (_, how) in DIFFERENT.iter().filter(|(argument, _)| state.flag(argument) == Some(true)) {
-        findings.add(Differs, FILES, &state.place, *how);
+    for error in &errors {
+        findings.error(Refused, FILES, error);
+    }
+    for (_, message) in DIFFERENT.iter().filter(|(argument, _)| state.flag(argument) == Some(true))
+    {
+        findings.add(Differs, FILES, &state.place, *message);
     }
 
     if errors.is_empty() {
@@ -207,8 +248,10 @@ fn judge(
             .or_default()
             .insert((state.place.file.clone(), state.place.line));
         for template in FileTemplate::of(&*subject.files, state)? {
-            // It may depend on what earlier states do.
-            template.render(renderer).err().inspect(|error| findings.error(Unknown, FILES, error));
+            // An error counts as unknown, because the template may depend on earlier states.
+            if let Err(error) = template.render(renderer) {
+                findings.error(Unknown, FILES, &error);
+            }
         }
     } else if errors.iter().all(Error::needs_bridge) {
         findings.foreign.entry(function).or_insert_with(|| state.place.clone());

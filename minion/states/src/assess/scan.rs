@@ -1,27 +1,31 @@
-//! What the text of a template names, in all of its branches. Nothing is parsed or run.
+//! Finds the functions, filters and imports that a template names in any of its branches. This is a
+//! plain text scan that neither parses nor runs the template.
 
 use saltern_sls::FOREIGN_FILTERS;
 
-/// A tag of Jinja, outside comments and `raw`.
+/// A Jinja expression or statement tag that is outside comments and `raw` blocks.
 pub(super) struct Tag<'a> {
+    /// The line on which the tag starts, counted from 1.
     pub line: usize,
-    /// What stands between its braces.
+    /// The text between the tag's delimiters.
     pub text: &'a str,
 }
 
-/// A function or filter that a tag names.
+/// A use of an execution function, state function or filter in a template's text.
 pub(super) struct Use<'a> {
     pub line: usize,
     pub name: &'a str,
 }
 
+/// Returns the Jinja tags in `source`, skipping comments and `raw` blocks. The scan stops at a tag
+/// that is not closed.
 pub(super) fn tags(source: &str) -> Vec<Tag<'_>> {
     let mut tags = Vec::new();
-    let mut done = 0;
-    let mut counted = 0;
+    let mut position = 0;
+    let mut lines_counted_to = 0;
     let mut line = 1;
-    while let Some(start) = source[done..].find('{').map(|distance| done + distance) {
-        done = start + 1;
+    while let Some(start) = source[position..].find('{').map(|distance| position + distance) {
+        position = start + 1;
         let closing = match source.get(start..start + 2) {
             Some("{#") => "#}",
             Some("{{") => "}}",
@@ -30,11 +34,13 @@ pub(super) fn tags(source: &str) -> Vec<Tag<'_>> {
         };
 
         let Some((text, rest)) = source[start + 2..].split_once(closing) else { break };
-        (line, counted) = (line + source[counted..start].matches('\n').count(), start);
-        done = source.len() - rest.len();
+        line += source[lines_counted_to..start].matches('\n').count();
+        lines_counted_to = start;
+        position = source.len() - rest.len();
+
         let tag = Tag { line, text };
         if closing == "%}" && tag.word() == "raw" {
-            done += rest.find("endraw").unwrap_or(rest.len());
+            position += rest.find("endraw").unwrap_or(rest.len());
         } else if closing != "#}" {
             tags.push(tag);
         }
@@ -44,34 +50,43 @@ pub(super) fn tags(source: &str) -> Vec<Tag<'_>> {
 }
 
 impl<'a> Tag<'a> {
-    /// Its first word.
+    /// Returns the first word of the tag, such as `if` or `import`.
     pub(super) fn word(&self) -> &'a str {
         name_at(self.text.trim_start_matches(['-', '+']).trim_start())
     }
 
-    /// The execution functions that it names, and the filters that are not built in.
+    /// Returns the execution functions that the tag calls through `salt`, and the Salt filters that
+    /// it uses and that are not built in.
     pub(super) fn uses(&self) -> impl Iterator<Item = Use<'a>> + use<'a> {
         let Self { line, text } = *self;
-        let alone =
-            text.match_indices("salt").filter(move |(at, _)| !text[..*at].ends_with(is_of_name));
-        let functions =
-            alone.filter_map(move |(at, word)| Some((at, function_at(&text[at + word.len()..])?)));
-        let filters =
-            text.match_indices('|').map(move |(at, _)| (at, name_at(text[at + 1..].trim_start())));
+        let salt_words = text
+            .match_indices("salt")
+            .filter(move |(offset, _)| !text[..*offset].ends_with(is_of_name));
+        let functions = salt_words.filter_map(move |(offset, word)| {
+            Some((offset, function_at(&text[offset + word.len()..])?))
+        });
+        let filters = text
+            .match_indices('|')
+            .map(move |(offset, _)| (offset, name_at(text[offset + 1..].trim_start())));
         let all = functions.chain(filters.filter(|(_, name)| FOREIGN_FILTERS.contains(name)));
-        all.map(move |(at, name)| Use { line: line + text[..at].matches('\n').count(), name })
+        all.map(move |(offset, name)| Use {
+            line: line + text[..offset].matches('\n').count(),
+            name,
+        })
     }
 
-    /// If it loads another template: the last part of the path, as far as it is written out.
+    /// Returns the path of the template that this tag imports, includes or extends, or `None` for
+    /// any other tag. If the path is an expression, only its last string literal is returned.
     pub(super) fn import(&self) -> Option<&'a str> {
         let loads = matches!(self.word(), "from" | "include" | "extends")
             || self.word().starts_with("import");
-        self.text.rsplit(['"', '\'']).nth(1).filter(|_| loads)
+        if loads { self.text.rsplit(['"', '\'']).nth(1) } else { None }
     }
 }
 
 impl Use<'_> {
-    /// As the engine's errors name it.
+    /// Describes this function or filter in the same words as the engine's error messages, such as
+    /// "the filter 'x'".
     pub(super) fn what(&self) -> String {
         format!(
             "the {} '{}'",
@@ -81,23 +96,27 @@ impl Use<'_> {
     }
 }
 
-/// The lines of an SLS that look like `module.function:` right below an ID.
+/// Returns the state functions that an SLS appears to use. They are recognised by lines of the form
+/// `module.function:` directly below a state ID.
 pub(super) fn state_functions(source: &str) -> Vec<Use<'_>> {
-    let says_nothing = |text: &str| {
+    let is_ignorable = |text: &str| {
         text.is_empty() || ["#", "{%", "{#"].iter().any(|start| text.starts_with(start))
     };
     let mut lines =
-        source.lines().zip(1..).filter(|(text, _)| !says_nothing(text.trim())).peekable();
+        source.lines().zip(1..).filter(|(text, _)| !is_ignorable(text.trim())).peekable();
 
     let mut found = Vec::new();
     let mut below_id = false;
-    let mut level = None;
+    let mut function_indentation = None;
     while let Some((text, line)) = lines.next() {
         let indentation = text.len() - text.trim_start().len();
         let text = text.trim();
         if indentation == 0 {
-            (below_id, level) = (text.ends_with(':') && text != "extend:", None);
-        } else if below_id && *level.get_or_insert(indentation) == indentation {
+            // A top-level key starts a new state ID. Its first child sets the indentation at
+            // which state functions are expected.
+            below_id = text.ends_with(':') && text != "extend:";
+            function_indentation = None;
+        } else if below_id && *function_indentation.get_or_insert(indentation) == indentation {
             let name = name_at(text);
             let has_arguments = lines
                 .peek()
@@ -114,7 +133,8 @@ pub(super) fn state_functions(source: &str) -> Vec<Use<'_>> {
     found
 }
 
-/// `x.y` of `['x.y']` or `.x.y(`.
+/// Parses the function name from the text that follows `salt` in a template. Returns `x.y` for both
+/// `['x.y']` and `.x.y(`, and `None` for anything else.
 fn function_at(text: &str) -> Option<&str> {
     let name = match text.strip_prefix('[') {
         Some(rest) => {
@@ -125,11 +145,13 @@ fn function_at(text: &str) -> Option<&str> {
     is_function(name).then_some(name)
 }
 
+/// Returns whether `name` has the form `module.function`.
 fn is_function(name: &str) -> bool {
     name.chars().all(is_of_name)
         && name.split('.').map(|part| part.starts_with(char::is_alphabetic)).eq([true, true])
 }
 
+/// Returns the possibly dotted name at the start of `text`, which may be empty.
 fn name_at(text: &str) -> &str {
     text.split(|c| !is_of_name(c)).next().unwrap_or_default()
 }

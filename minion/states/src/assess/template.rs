@@ -1,4 +1,4 @@
-//! The Jinja templates that a state renders when it runs, looked at before it does.
+//! Inspects the Jinja file templates of a state before the state runs.
 
 use super::scan;
 use saltern_sls::compile::State;
@@ -8,33 +8,43 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 
-/// State functions that use every one of their sources, and render them with Jinja unless told
-/// otherwise.
+/// The state functions that concatenate all their sources, and that render them with Jinja by
+/// default.
 const JOINING: [&str; 3] = ["file.append", "file.prepend", "file.blockreplace"];
 
-/// A template of the tree that a state names as its source.
+/// A Jinja template in the state tree that a state names as its source.
 pub struct FileTemplate<'a> {
     state: &'a State,
     environment: String,
     path: String,
+    /// The template's text.
     source: String,
 }
 
 impl<'a> FileTemplate<'a> {
-    /// Those of the first of the state's sources that the tree has; of all of them, if the state
-    /// joins its sources.
+    /// Returns the Jinja templates that `state` would render from `tree`.
+    ///
+    /// Most states use only the first source that exists, which is a whole directory for
+    /// `file.recurse`. States such as `file.append` use all their sources.
+    ///
+    /// Fails if the tree cannot be read.
     pub fn of(tree: &dyn Tree, state: &'a State) -> io::Result<Vec<Self>> {
         let argument = |name: &str| state.chunk.get(name).and_then(Value::as_str);
-        let joins = JOINING.contains(&state.full_function().as_str());
-        if !state.chunk.get("template").map_or(joins, |engine| engine.as_str() == Some("jinja")) {
+        let uses_all_sources = JOINING.contains(&state.full_function().as_str());
+        if !state
+            .chunk
+            .get("template")
+            .map_or(uses_all_sources, |engine| engine.as_str() == Some("jinja"))
+        {
             return Ok(Vec::new());
         }
 
         let urls = ["source", "sources", "name"].map(|name| state.list(name)).concat();
         let mut found = Vec::new();
         for url in urls.iter().filter_map(|url| url.as_str()?.strip_prefix("salt://")) {
-            let usual = argument("saltenv").or(argument("__env__")).unwrap_or(BASE);
-            let (path, environment) = url.split_once("?saltenv=").unwrap_or((url, usual));
+            let default_environment = argument("saltenv").or(argument("__env__")).unwrap_or(BASE);
+            let (path, environment) =
+                url.split_once("?saltenv=").unwrap_or((url, default_environment));
             let mut paths = vec![path.trim_matches('/').to_owned()];
             if state.function == "recurse" {
                 let dir = format!("{}/", paths[0]);
@@ -52,7 +62,7 @@ impl<'a> FileTemplate<'a> {
                 }));
             }
 
-            if !joins && !found.is_empty() {
+            if !uses_all_sources && !found.is_empty() {
                 break;
             }
         }
@@ -60,26 +70,33 @@ impl<'a> FileTemplate<'a> {
         Ok(found)
     }
 
-    /// What it and its imports name in any branch that is not built in. `seen` holds the files that
-    /// need no second look.
+    /// Returns an error for each function or filter that is not built in and that this template or
+    /// its imports name in any branch.
+    ///
+    /// `seen` holds the imported files that were already scanned, so that each is scanned only
+    /// once.
+    ///
+    /// Fails if the tree cannot be read.
     pub fn suspects(
         &self,
         tree: &dyn Tree,
         is_built_in: &dyn Fn(&str) -> bool,
         seen: &mut BTreeSet<String>,
     ) -> io::Result<Vec<Error>> {
-        let mut open = vec![(self.path.clone(), self.source.clone())];
+        let mut to_scan = vec![(self.path.clone(), self.source.clone())];
         let mut errors = Vec::new();
-        while let Some((file, source)) = open.pop() {
+        while let Some((file, source)) = to_scan.pop() {
             for tag in scan::tags(&source) {
-                let foreign = tag.uses().filter(|used| !is_built_in(used.name));
-                errors.extend(foreign.map(|used| {
+                let unsupported = tag.uses().filter(|used| !is_built_in(used.name));
+                errors.extend(unsupported.map(|used| {
                     Place { file: file.clone(), line: used.line }.needs_bridge(used.what())
                 }));
 
-                for path in tag.import().into_iter().flat_map(|written| meanings(&file, written)) {
+                for path in
+                    tag.import().into_iter().flat_map(|import_path| meanings(&file, import_path))
+                {
                     if seen.insert(format!("{}:{path}", self.environment)) {
-                        open.extend(
+                        to_scan.extend(
                             read(tree, &self.environment, &path)?.map(|source| (path, source)),
                         );
                     }
@@ -90,7 +107,10 @@ impl<'a> FileTemplate<'a> {
         Ok(errors)
     }
 
-    /// Renders it with the variables that its state gives.
+    /// Renders the template with the variables that its state provides, including `defaults` and
+    /// `context`.
+    ///
+    /// Fails with the template's rendering error.
     pub fn render(&self, renderer: &Renderer) -> Result<String, Error> {
         let chunk = &self.state.chunk;
         let unset =
@@ -106,13 +126,15 @@ impl<'a> FileTemplate<'a> {
     }
 }
 
-/// The files that an import in `file` may mean: `tplroot ~ '/map.jinja'` is in one of the
-/// directories above.
-fn meanings(file: &str, written: &str) -> Vec<String> {
-    let written = written.trim_start_matches("salt://");
-    let rest = written.trim_start_matches(['.', '/']);
-    if rest == written {
-        return vec![written.into()];
+/// Returns the paths to which an import of `import_path` in `file` may refer.
+///
+/// A path that starts with `.` or `/`, such as the literal in `tplroot ~ '/map.jinja'`, may be
+/// relative to any directory above `file`.
+fn meanings(file: &str, import_path: &str) -> Vec<String> {
+    let import_path = import_path.trim_start_matches("salt://");
+    let rest = import_path.trim_start_matches(['.', '/']);
+    if rest == import_path {
+        return vec![import_path.into()];
     }
 
     Path::new(file)
@@ -122,7 +144,7 @@ fn meanings(file: &str, written: &str) -> Vec<String> {
         .collect()
 }
 
-/// A file of the tree, if it is text.
+/// Reads a file of the tree as text. Returns `None` if it is missing or is not UTF-8.
 pub(super) fn read(tree: &dyn Tree, environment: &str, path: &str) -> io::Result<Option<String>> {
     Ok(tree.read(environment, path)?.and_then(|bytes| String::from_utf8(bytes).ok()))
 }

@@ -1,10 +1,13 @@
-//! Objects on the minion's disk, one file each, named by id.
+//! The minion's disk cache of git objects from the masters. Each object is one file, named by its
+//! id.
 //!
-//! **Invariants.** Nothing is synced and nothing is trusted: a call hashes each object before its
-//! first use, and fetches a damaged one again. Calls share a lock on the directory, and only a call
-//! that is alone removes objects, so none vanishes under a run.
+//! The cache is neither synced to disk nor trusted. A call hashes each object before its first use,
+//! and fetches a damaged object again.
 //!
-//! **Caveat.** The bound holds between calls. A run that needs more gets more.
+//! All calls hold a shared lock on the cache directory. Objects are removed only by a call that
+//! gets the lock exclusively, so no object disappears during a run.
+//!
+//! The size limit is enforced only between calls. A run that needs more space may exceed it.
 
 use parking_lot::Mutex;
 use rustix::fs::{AtFlags, CWD, Timespec, Timestamps, UTIME_NOW};
@@ -16,14 +19,17 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
-/// What the smallest file takes on a disk, in bytes.
+/// The disk space that even the smallest file occupies, in bytes.
 const BLOCK_BYTES: u64 = 4096;
 
+/// One call's handle to the on-disk cache of git objects. Dropping it trims the cache to
+/// `bytes_max` if no other call is using it.
 pub(super) struct Cache {
     dir: PathBuf,
     bytes_max: u64,
-    /// The directory, locked from the first use on.
+    /// The open cache directory, which holds the shared lock from the first use on.
     in_use: OnceLock<File>,
+    /// The objects whose hash this call has already verified.
     checked: Mutex<BTreeSet<ObjectId>>,
 }
 
@@ -32,7 +38,8 @@ impl Cache {
         Self { dir, bytes_max, in_use: OnceLock::new(), checked: Mutex::default() }
     }
 
-    /// Keeps other calls from removing objects. Comes before any other use.
+    /// Creates the cache directory if necessary and takes a shared lock on it, which prevents other
+    /// calls from removing objects. Call this before using the cache.
     pub(super) fn open(&self) -> io::Result<()> {
         if self.in_use.get().is_none() {
             DirBuilder::new().recursive(true).mode(0o700).create(&self.dir)?;
@@ -47,43 +54,50 @@ impl Cache {
         self.dir.join(id.to_string())
     }
 
-    /// Whether the object is there and sound.
+    /// Returns whether the object is in the cache and its content matches `id`. The first
+    /// successful check also marks the object as recently used.
     pub(super) fn has(&self, kind: ObjectKind, id: ObjectId) -> bool {
-        let mut checked = self.checked.lock();
-        if !checked.contains(&id) && has_id(&self.path(id), kind, id) {
+        let mut verified = self.checked.lock();
+        if !verified.contains(&id) && has_id(&self.path(id), kind, id) {
             let now = Timespec { tv_sec: 0, tv_nsec: UTIME_NOW };
             let used = Timestamps { last_access: now, last_modification: now };
-            // The time only decides what is removed first.
+            // Ignore errors, because the timestamp only determines the order of eviction.
             let _ = rustix::fs::utimensat(CWD, self.path(id), &used, AtFlags::empty());
-            checked.insert(id);
+            verified.insert(id);
         }
-        checked.contains(&id)
+        verified.contains(&id)
     }
 
-    /// Adds an object. `complete` appends to what earlier attempts left, whose length it is told.
+    /// Downloads an object into the cache, resuming any partial download.
+    ///
+    /// `download_rest` receives the partial file and its current length, and must append the
+    /// remaining bytes. If a resumed download has the wrong hash, it is repeated from the start.
+    ///
+    /// Fails on an I/O error, or if a complete download does not match `id`.
     pub(super) fn add(
         &self,
         kind: ObjectKind,
         id: ObjectId,
-        mut complete: impl FnMut(&File, u64) -> io::Result<()>,
+        mut download_rest: impl FnMut(&File, u64) -> io::Result<()>,
     ) -> io::Result<()> {
         File::options().append(true).create(true).open(self.grown_marker())?;
         let partial = self.path(id).with_extension("part");
         let file = File::options().append(true).create(true).mode(0o600).open(&partial)?;
         file.lock()?;
 
-        // Another call may have finished it while this one waited for the lock.
+        // Another call may have finished the download while this call waited for the lock.
         while !self.has(kind, id) {
-            let left = file.metadata()?.len();
-            complete(&file, left)?;
+            let resumed_bytes = file.metadata()?.len();
+            download_rest(&file, resumed_bytes)?;
             if has_id(&partial, kind, id) {
                 fs::rename(&partial, self.path(id))?;
                 self.checked.lock().insert(id);
                 break;
             }
 
+            // The hash is wrong. If old partial content may be the cause, start again from zero.
             file.set_len(0)?;
-            if left == 0 {
+            if resumed_bytes == 0 {
                 return Err(io::Error::other(format!(
                     "the master sent other bytes than those of object {id}"
                 )));
@@ -93,30 +107,34 @@ impl Cache {
         Ok(())
     }
 
-    /// A file that stands until the next trim: the call that added objects may be killed, or not be
-    /// alone at its end.
+    /// Returns the path of the marker file that records that objects were added since the last
+    /// trim.
+    ///
+    /// The marker is on disk because the call that added the objects may be killed, or may be
+    /// unable to trim while other calls run.
     fn grown_marker(&self) -> PathBuf {
         self.dir.with_extension("grown")
     }
 
-    /// Removes what was not used for longest, until the rest fits.
+    /// Removes the least recently used objects until the rest fits within `bytes_max`.
     fn trim(&self) -> io::Result<()> {
         let mut objects = Vec::new();
         for entry in fs::read_dir(&self.dir)? {
             let entry = entry?;
-            let found = entry.metadata()?;
+            let metadata = entry.metadata()?;
             objects.push((
-                (found.mtime(), found.mtime_nsec()),
-                found.len().max(BLOCK_BYTES),
+                (metadata.mtime(), metadata.mtime_nsec()),
+                metadata.len().max(BLOCK_BYTES),
                 entry.path(),
             ));
         }
 
+        // Keep objects from the newest to the oldest, as long as they fit.
         objects.sort_unstable();
-        let mut room = self.bytes_max;
+        let mut free_bytes = self.bytes_max;
         for (_, bytes, path) in objects.into_iter().rev() {
-            match room.checked_sub(bytes) {
-                Some(rest) => room = rest,
+            match free_bytes.checked_sub(bytes) {
+                Some(rest) => free_bytes = rest,
                 None => fs::remove_file(path)?,
             }
         }
@@ -136,11 +154,12 @@ impl Drop for Cache {
     }
 }
 
+/// Returns whether the file at `path` is readable and hashes to the object `id`.
 fn has_id(path: &Path, kind: ObjectKind, id: ObjectId) -> bool {
     File::open(path).and_then(|file| id_of(&file, kind)).is_ok_and(|found| found == id)
 }
 
-/// The id of a file that was just opened.
+/// Computes the git object id of the content of `file`, whose read position must be at the start.
 pub(super) fn id_of(file: &File, kind: ObjectKind) -> io::Result<ObjectId> {
     let mut hasher = ObjectHasher::new(kind, file.metadata()?.len());
     let mut reader = BufReader::with_capacity(64 * 1024, file);

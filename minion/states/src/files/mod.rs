@@ -1,15 +1,16 @@
-//! The masters' state tree as one call sees it: one revision of each environment, fetched as far as
-//! it is read.
+//! Gives one call access to the masters' state tree. The call sees one revision (git commit) of
+//! each environment, and fetches only the files that it reads.
 //!
 //! ```text
-//!   path ── revision: commit ─▶ directory ─▶ … ─▶ id ── cache has it? ──▶ a file of this host
-//!                                                        └─ no: transfer, from the master of the moment
+//!   path ── commit ─▶ directory ─▶ … ─▶ object id ── cached? ── yes ─▶ a local file
+//!                                                       └─ no: fetch from the current master
 //! ```
 //!
-//! **Invariants.** The revisions never change during a call (P11). Each object is checked against
-//! the id that its parent names, up to the commit in the signed job. What is cached costs no
-//! message. A file is absent only if its directory says so: a master that does not answer is an
-//! error (P16).
+//! The revisions never change during a call (P11). Each object is verified against the id that its
+//! parent names, up to the commit in the signed job. Reading a cached object sends no message.
+//!
+//! A file counts as absent only if its directory does not list it. If no master responds, the read
+//! fails (P16).
 
 mod cache;
 mod revision;
@@ -30,17 +31,23 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
-/// The files of the masters.
+/// The masters' state tree as one call sees it. Files are fetched on demand and cached on disk.
 pub struct Remote {
-    /// Whom to ask.
+    /// The connection through which files are requested from the masters.
     pub masters: Arc<dyn Masters>,
+    /// The commit of each environment for this call, or the reason why the commits could not be
+    /// fetched.
     revisions: OnceLock<Result<Revisions, String>>,
     cache: Arc<Cache>,
+    /// The revisions that this call has accessed, by environment.
     opened: Mutex<BTreeMap<String, Arc<Revision>>>,
 }
 
 impl Remote {
-    /// Reads `revisions`, or else those that are current when the first file is needed.
+    /// Creates a view of the masters' files that is pinned to `revisions`. With `None`, it is
+    /// pinned to the revisions that are current when the first file is needed.
+    ///
+    /// Files are cached under `data_dir`. Between calls, the cache is trimmed to `cache_bytes_max`.
     pub fn new(
         masters: Arc<dyn Masters>,
         revisions: Option<Revisions>,
@@ -55,7 +62,10 @@ impl Remote {
         }
     }
 
-    /// The revisions of this call.
+    /// Returns the revisions that this call reads, requesting the current ones from a master on
+    /// first use if none were given.
+    ///
+    /// Fails if that request fails. Later calls then return the same error.
     pub fn revisions(&self) -> io::Result<&Revisions> {
         let current =
             || match transfer::file_answer(transfer::send(&*self.masters, FileCall::Revisions))? {
@@ -67,7 +77,9 @@ impl Remote {
         revisions.as_ref().map_err(|cause| io::Error::other(cause.clone()))
     }
 
-    /// The revision of an environment; `None` if the masters have no such environment.
+    /// Returns the revision of `environment`, or `None` if the masters have no such environment.
+    ///
+    /// Fails if the current revisions cannot be fetched from a master.
     pub fn revision(&self, environment: &str) -> io::Result<Option<Arc<Revision>>> {
         let found = self.revisions()?.files.iter().find(|(name, _)| name.as_str() == environment);
         Ok(found.map(|(_, commit)| {
@@ -77,24 +89,32 @@ impl Remote {
         }))
     }
 
-    /// Why a transfer of this call has failed.
+    /// Returns the error message of a failed file transfer in this call, or `None` if no transfer
+    /// has failed.
     pub fn failure(&self) -> Option<String> {
         self.opened.lock().values().find_map(|revision| revision.failure.get().cloned())
     }
 
-    /// Where the content of a file lies, for as long as this value lives.
+    /// Fetches a file if necessary, and returns the path of its content in the local cache. The
+    /// path stays valid as long as `self` lives. Returns `None` if there is no such file.
+    ///
+    /// Fails if the file cannot be fetched or cached.
     pub fn file(&self, environment: &str, path: &str) -> io::Result<Option<PathBuf>> {
         self.revision(environment)?.map_or(Ok(None), |revision| revision.file(path))
     }
 
-    /// Everything below a directory; `None` if there is no such directory.
+    /// Lists all files and directories under `dir`, recursively. Returns `None` if there is no such
+    /// directory.
+    ///
+    /// Fails if a directory cannot be fetched or cached.
     pub fn entries(&self, environment: &str, dir: &str) -> io::Result<Option<Vec<TreeEntry>>> {
         self.revision(environment)?.map_or(Ok(None), |revision| revision.entries(dir))
     }
 }
 
 impl saltern_sls::Tree for Remote {
-    /// Without an answer it names `base`, whose first read then tells the cause.
+    /// Returns the environment names, with `base` first. If no master responds, returns only
+    /// `base`, so that the first read from it reports the error.
     fn environments(&self) -> Vec<String> {
         let Ok(revisions) = self.revisions() else { return vec![BASE.into()] };
         let mut names: Vec<String> = revisions.files.keys().map(ToString::to_string).collect();

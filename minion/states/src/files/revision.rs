@@ -1,5 +1,5 @@
-//! One revision of one environment: paths are looked up directory by directory, and each directory
-//! is read once.
+//! Reads the files of one environment at one git commit. Paths are resolved one directory at a
+//! time, and each directory is parsed only once.
 
 use super::cache::Cache;
 use super::transfer::{Transfer, Wanted};
@@ -17,18 +17,19 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 
-/// The files of one commit.
+/// The files of one git commit of the masters' state tree, fetched on demand.
 pub struct Revision {
-    /// Its name.
+    /// The id of the commit.
     pub commit: ObjectId,
     masters: Arc<dyn Masters>,
     cache: Arc<Cache>,
     window: Mutex<Window>,
     root: OnceLock<Root>,
     modes: OnceLock<Modes>,
+    /// The directories that were already parsed, by object id.
     dirs: Mutex<BTreeMap<ObjectId, Arc<Tree>>>,
-    /// Why a transfer failed. Later ones fail at once: each would wait for the masters as long
-    /// again.
+    /// The error message of the first failed transfer. Later transfers fail immediately, because
+    /// each would otherwise wait for the masters just as long.
     pub(super) failure: OnceLock<String>,
 }
 
@@ -38,7 +39,10 @@ impl Revision {
         Self { commit, masters, cache, window: Mutex::default(), root, modes, dirs, failure }
     }
 
-    /// What is at `path`. A path that leads out of the tree finds nothing.
+    /// Returns the kind and object id of the entry at `path`. Returns `None` if there is no such
+    /// entry or the path leads out of the tree.
+    ///
+    /// Fails if a directory on the path cannot be fetched or parsed.
     pub fn entry(&self, path: &str) -> io::Result<Option<Entry>> {
         let Ok(names) = split_path(path) else { return Ok(None) };
         let mut found = Some(Entry { kind: EntryKind::Directory, id: self.root()?.files });
@@ -49,7 +53,10 @@ impl Revision {
         Ok(found)
     }
 
-    /// Where the content of a file lies on this host.
+    /// Fetches the file at `path` if necessary, and returns the path of its content in the local
+    /// cache. Returns `None` if `path` is not a file.
+    ///
+    /// Fails if the file cannot be fetched or cached.
     pub fn file(&self, path: &str) -> io::Result<Option<PathBuf>> {
         let Some(entry) = self.entry(path)?.filter(|entry| entry.kind.is_file()) else {
             return Ok(None);
@@ -58,12 +65,18 @@ impl Revision {
         Ok(Some(self.cache.path(entry.id)))
     }
 
-    /// Fetches those of `paths` that are files, in as few messages as their size allows.
+    /// Fetches the files at `paths` into the cache, in as few messages as their sizes allow. Paths
+    /// that are not files are ignored.
+    ///
+    /// Fails if a file cannot be fetched or cached.
     pub fn fetch_files<'a>(&self, paths: impl IntoIterator<Item = &'a String>) -> io::Result<()> {
         self.fetch(self.files_at(paths)?)
     }
 
-    /// The same for those of at most `bytes_max`. Larger ones are neither fetched nor hashed.
+    /// Fetches those files at `paths` that have at most `bytes_max` bytes into the cache. Larger
+    /// files are neither fetched nor hashed.
+    ///
+    /// Fails if a size or a file cannot be fetched.
     pub fn fetch_small_files<'a>(
         &self,
         paths: impl IntoIterator<Item = &'a String>,
@@ -73,6 +86,7 @@ impl Revision {
         self.fetch(small.map_err(|error| io::Error::other(self.note_failure(&error).clone()))?)
     }
 
+    /// Resolves `paths` to the objects to fetch, skipping paths that are not files.
     fn files_at<'a>(&self, paths: impl IntoIterator<Item = &'a String>) -> io::Result<Vec<Wanted>> {
         let mut files = Vec::new();
         for path in paths {
@@ -85,12 +99,16 @@ impl Revision {
         Ok(files)
     }
 
-    /// Everything below a directory, sorted. The directories of one depth are fetched together.
+    /// Lists all files and directories under `dir` recursively, sorted and with paths relative to
+    /// `dir`. Returns `None` if `dir` is not a directory.
+    ///
+    /// Fails if a directory cannot be fetched or parsed.
     pub fn entries(&self, dir: &str) -> io::Result<Option<Vec<TreeEntry>>> {
         let Some(top) = self.entry(dir)?.filter(|entry| entry.kind == EntryKind::Directory) else {
             return Ok(None);
         };
 
+        // Walk breadth-first, so that all directories of one depth are fetched together.
         let mut entries = Vec::new();
         let mut level = vec![(String::new(), top)];
         while !level.is_empty() {
@@ -105,7 +123,9 @@ impl Revision {
                 for (name, entry) in &self.dir(&format!("{dir}/{prefix}"), parent.id)?.entries {
                     let path = format!("{prefix}{name}");
                     let is_dir = entry.kind == EntryKind::Directory;
-                    level.extend(is_dir.then(|| (format!("{path}/"), *entry)));
+                    if is_dir {
+                        level.push((format!("{path}/"), *entry));
+                    }
                     entries.push(TreeEntry { path, is_dir, link: None });
                 }
             }
@@ -115,7 +135,10 @@ impl Revision {
         Ok(Some(entries))
     }
 
-    /// The permission bits that a file had where it was pushed.
+    /// Returns the permission bits that the file at `path` had when it was pushed to the masters,
+    /// or `None` if there is no such entry.
+    ///
+    /// Fails if the revision's metadata cannot be fetched or parsed.
     pub fn mode(&self, path: &str) -> io::Result<Option<u32>> {
         let (Some(entry), Ok(names)) = (self.entry(path)?, split_path(path)) else {
             return Ok(None);
@@ -123,7 +146,9 @@ impl Revision {
         Ok(Some(self.modes()?.of(&names.join("/"), entry.kind)))
     }
 
-    /// The modes that git does not keep.
+    /// Returns the revision's table of file modes that git itself cannot store.
+    ///
+    /// Fails if the table cannot be fetched or parsed.
     pub fn modes(&self) -> io::Result<&Modes> {
         if let Some(modes) = self.modes.get() {
             return Ok(modes);
@@ -133,6 +158,8 @@ impl Revision {
         Ok(self.modes.get_or_init(|| modes))
     }
 
+    /// Returns the commit's root tree, which points to the files and to the table of modes. It is
+    /// fetched on first use.
     fn root(&self) -> io::Result<Root> {
         if let Some(root) = self.root.get() {
             return Ok(*root);
@@ -143,6 +170,7 @@ impl Revision {
         Ok(*self.root.get_or_init(|| root))
     }
 
+    /// Returns the parsed directory with the object `id`, fetching it by its `path` on first use.
     fn dir(&self, path: &str, id: ObjectId) -> io::Result<Arc<Tree>> {
         if let Some(dir) = self.dirs.lock().get(&id) {
             return Ok(dir.clone());
@@ -158,6 +186,7 @@ impl Revision {
         Ok(dir)
     }
 
+    /// Fetches one object if it is not cached, and decodes its content with `parse`.
     fn parse<T>(
         &self,
         name: ObjectName,
@@ -169,6 +198,8 @@ impl Revision {
         parse(&std::fs::read(self.cache.path(id))?).map_err(io::Error::other)
     }
 
+    /// Ensures that all `wanted` objects are in the cache. After a transfer has failed, this
+    /// succeeds only if they are already cached, and does not contact the masters again.
     fn fetch(&self, wanted: Vec<Wanted>) -> io::Result<()> {
         let cause = match self.failure.get() {
             Some(_) if wanted.iter().all(|object| self.cache.has(object.kind, object.id)) => {
@@ -193,6 +224,8 @@ impl Revision {
         }
     }
 
+    /// Records `error` as this revision's transfer failure, unless one is already recorded. Returns
+    /// the recorded message.
     fn note_failure(&self, error: &io::Error) -> &String {
         self.failure.get_or_init(|| {
             format!("files of revision {} cannot be fetched: {error}", self.commit.short())
@@ -200,6 +233,7 @@ impl Revision {
     }
 }
 
+/// Describes the object of the directory entry at `path`, so that it can be fetched.
 fn wanted(path: &str, entry: Entry) -> Wanted {
     let kind = if entry.kind.is_file() { ObjectKind::Blob } else { ObjectKind::Tree };
     Wanted { name: ObjectName::Path(path.into()), kind, id: entry.id }

@@ -1,8 +1,8 @@
-//! Moves objects between a master and this host: many small ones in a message, a large one in
-//! pipelined parts.
+//! Transfers git objects between a master and this minion. Many small objects share one message,
+//! and a large object is fetched in pipelined parts.
 //!
-//! **Invariant.** A master sends only what was asked for, and no more is asked for at a time than
-//! the [`Window`] allows.
+//! A master sends only the bytes that the minion requests. The minion never has more bytes
+//! outstanding than its [`Window`] allows.
 
 use super::cache::{Cache, id_of};
 use super::window::Window;
@@ -21,59 +21,66 @@ use std::io::{self, Write};
 use std::os::unix::fs::FileExt;
 use std::time::Duration;
 
-/// How often a push may make no progress: each change of masters sets it back.
+/// The number of responses without progress after which a file upload gives up. Each change of
+/// master sets an upload back.
 const SETBACKS_MAX: u32 = 8;
 
-/// An object: by what it is asked for, and by what it is checked.
+/// A git object to fetch. The master looks it up by `name`, and the minion verifies its content
+/// against `kind` and `id`.
 pub(super) struct Wanted {
     pub name: ObjectName,
     pub kind: ObjectKind,
     pub id: ObjectId,
 }
 
-/// Fetches objects of one revision.
+/// A downloader that fetches objects of one revision from the masters into the cache.
 pub(super) struct Transfer<'a> {
     pub masters: &'a dyn Masters,
     pub cache: &'a Cache,
     pub revision: ObjectId,
-    /// Shared by the transfers of one revision, so that each file starts with what the last one has
-    /// learned of the link.
+    /// The flow-control window. All transfers of one revision share it, so that each file starts
+    /// with the size that earlier files found suitable for the link.
     pub window: &'a Mutex<Window>,
     pub clock: SystemClock,
 }
 
-/// A read whose answer has not been taken yet.
+/// A read request that was sent to a master, and whose response has not been collected yet.
 struct Request<'a> {
     pending: Pending<'a>,
-    /// The bytes that were asked for.
+    /// The number of bytes requested.
     length: usize,
+    /// The monotonic time at which the request was sent.
     sent: Duration,
 }
 
 impl Transfer<'_> {
-    /// Brings into the cache what it lacks of `wanted`.
+    /// Downloads those `wanted` objects that are not in the cache yet.
+    ///
+    /// Fails if no master responds, a response is invalid, or the cache cannot be written.
     pub(super) fn fetch(&self, mut wanted: Vec<Wanted>) -> io::Result<()> {
         self.cache.open()?;
         let mut seen = BTreeSet::new();
         wanted.retain(|object| seen.insert(object.id) && !self.cache.has(object.kind, object.id));
 
-        let mut lacking = wanted.as_slice();
-        while !lacking.is_empty() {
-            let asked = &lacking[..lacking.len().min(OBJECTS_PER_READ_MAX)];
-            let request = self.read(asked, 0, self.window().single_request_bytes());
-            for (object, first) in asked.iter().zip(self.receive(request)?) {
-                self.cache.add(object.kind, object.id, |file, held| {
-                    self.complete(object, &first, file, held)
+        // Request the first parts of many objects at once, then finish each object. A response may
+        // cover only some of the objects, and the others are requested again.
+        let mut missing = wanted.as_slice();
+        while !missing.is_empty() {
+            let batch = &missing[..missing.len().min(OBJECTS_PER_READ_MAX)];
+            let request = self.read(batch, 0, self.window().single_request_bytes());
+            for (object, first_part) in batch.iter().zip(self.receive(request)?) {
+                self.cache.add(object.kind, object.id, |file, downloaded| {
+                    self.complete(object, &first_part, file, downloaded)
                 })?;
-                lacking = &lacking[1..];
+                missing = &missing[1..];
             }
         }
 
         Ok(())
     }
 
-    /// Those of `wanted` that have at most `bytes_max`. The master is asked for the sizes of those
-    /// that are not cached.
+    /// Returns those `wanted` objects that have at most `bytes_max` bytes. The sizes of objects
+    /// that are not cached are requested from a master.
     pub(super) fn at_most(&self, wanted: Vec<Wanted>, bytes_max: u64) -> io::Result<Vec<Wanted>> {
         let mut small = Vec::new();
         let mut unknown = Vec::new();
@@ -84,6 +91,7 @@ impl Transfer<'_> {
             }
         }
 
+        // A read of zero bytes returns only the sizes of the objects.
         while !unknown.is_empty() {
             let sizes =
                 self.receive(self.read(&unknown[..unknown.len().min(OBJECTS_PER_READ_MAX)], 0, 0))?;
@@ -96,17 +104,21 @@ impl Transfer<'_> {
         Ok(small)
     }
 
-    /// Appends the rest of an object to the `held` bytes of `file`.
+    /// Downloads the rest of `object` and appends it to `file`, which already holds `downloaded`
+    /// bytes.
+    ///
+    /// `first_part` is the master's response for offset 0, which also gives the object's total
+    /// size. Further parts are requested in a pipeline, as far as the flow-control window allows.
     fn complete(
         &self,
         object: &Wanted,
-        first: &Part,
+        first_part: &Part,
         mut file: &File,
-        mut held: u64,
+        mut downloaded: u64,
     ) -> io::Result<()> {
-        if held == 0 {
-            file.write_all(&first.body)?;
-            held = first.body.len() as u64;
+        if downloaded == 0 {
+            file.write_all(&first_part.body)?;
+            downloaded = first_part.body.len() as u64;
         }
 
         let mut requests: VecDeque<Request<'_>> = VecDeque::new();
@@ -115,8 +127,8 @@ impl Transfer<'_> {
             // Fill the window.
             let window = self.window();
             while requests.len() < READS_MAX && window.has_room(requested_bytes) {
-                let offset = held + requested_bytes as u64;
-                let remaining = cast::saturating::<usize>(first.size.saturating_sub(offset));
+                let offset = downloaded + requested_bytes as u64;
+                let remaining = cast::saturating::<usize>(first_part.size.saturating_sub(offset));
                 if remaining == 0 {
                     break;
                 }
@@ -135,11 +147,11 @@ impl Transfer<'_> {
                 .filter(|part| !part.body.is_empty())
                 .ok_or_else(unfitting)?;
             file.write_all(&part.body)?;
-            held += part.body.len() as u64;
+            downloaded += part.body.len() as u64;
             requested_bytes -= length;
 
-            // A master may send less than was asked for. The other requests then begin at the wrong
-            // offsets.
+            // A master may send fewer bytes than requested. The outstanding requests then have the
+            // wrong offsets, so discard them.
             if part.body.len() != length {
                 requests.clear();
                 requested_bytes = 0;
@@ -148,6 +160,8 @@ impl Transfer<'_> {
         }
     }
 
+    /// Sends a request for up to `length` bytes of `objects`, starting at `offset`. Does not wait
+    /// for the response.
     fn read(&self, objects: &[Wanted], offset: u64, length: usize) -> Request<'_> {
         let objects = objects.iter().map(|object| object.name.clone()).collect();
         let read = Read { revision: self.revision, objects, offset, length };
@@ -158,7 +172,7 @@ impl Transfer<'_> {
         }
     }
 
-    /// Waits for the answer to `request`, and adapts the window to how long it took.
+    /// Waits for the response to `request`, and adapts the window to its latency.
     fn receive(&self, request: Request<'_>) -> io::Result<Vec<Part>> {
         let parts = parts(request.pending)?;
 
@@ -173,7 +187,11 @@ impl Transfer<'_> {
     }
 }
 
-/// Sends `file` to a master, which keeps it under `path`. Gives that master's name.
+/// Uploads `file` to a master in parts. The master stores it under `path`. Returns the name of that
+/// master.
+///
+/// Fails if the file cannot be read, the master rejects it or does not respond, or the minion
+/// changes masters too often during the upload.
 pub fn push(masters: &dyn Masters, file: &File, path: &str) -> io::Result<String> {
     let size = file.metadata()?.len();
     let id = id_of(file, ObjectKind::Blob)?;
@@ -191,6 +209,7 @@ pub fn push(masters: &dyn Masters, file: &File, path: &str) -> io::Result<String
             return Ok(master);
         }
 
+        // Continue from the length that the master has. After a failover, this may be lower.
         setbacks += u32::from(bytes <= offset);
         offset = bytes;
     }
@@ -198,10 +217,13 @@ pub fn push(masters: &dyn Masters, file: &File, path: &str) -> io::Result<String
     Err(io::Error::other("the minion changed masters too often meanwhile: try again"))
 }
 
+/// Sends a file request to a master without waiting for the response.
 pub(super) fn send(masters: &dyn Masters, call: FileCall) -> Pending<'_> {
     masters.send(Call::Files(call))
 }
 
+/// Waits for the response to a file request. Fails if the request failed or the response is of
+/// another type.
 pub(super) fn file_answer(pending: Pending<'_>) -> io::Result<FileAnswer> {
     if let Answer::Files(answer) = pending().map_err(io::Error::other)? {
         Ok(answer)
@@ -210,6 +232,8 @@ pub(super) fn file_answer(pending: Pending<'_>) -> io::Result<FileAnswer> {
     }
 }
 
+/// Waits for the response to a read request and returns its parts. Fails if there are none, or if
+/// an object exceeds the maximum file size.
 fn parts(pending: Pending<'_>) -> io::Result<Vec<Part>> {
     let FileAnswer::Parts(parts) = file_answer(pending)? else { return Err(unfitting()) };
     if parts.is_empty() || parts.iter().any(|part| part.size > FILE_BYTES_MAX) {
@@ -219,6 +243,7 @@ fn parts(pending: Pending<'_>) -> io::Result<Vec<Part>> {
     }
 }
 
+/// Returns the error for a response that does not match its request.
 pub(super) fn unfitting() -> io::Error {
     io::Error::other("the master's answer does not fit the question")
 }

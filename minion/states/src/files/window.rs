@@ -1,7 +1,8 @@
-//! How many bytes of files a transfer keeps requested at a time. Pure.
+//! Flow control for file downloads. The window is the number of bytes that a transfer may have
+//! requested but not yet received. This module does no I/O.
 //!
-//! A window that is too small leaves a long link idle. TCP delivers in order, so one lost packet
-//! holds back all that follows it for one or more round trips, and no new request goes out
+//! A window that is too small leaves a high-latency link idle. TCP delivers in order, so one lost
+//! packet holds back all that follows it for one or more round trips, and no new request goes out
 //! meanwhile. The window must cover those stalls as well as the round trip. A window that is too
 //! large makes everything else on a slow link wait behind the file.
 //!
@@ -12,26 +13,29 @@ use crate::masters::READS_MAX;
 use saltern_wire::limits::FETCH_PART_BYTES_MAX;
 use std::time::Duration;
 
-/// The time from a request to its answer that the window aims for: several round trips of a
-/// satellite link.
+/// The time from a request to its response that the window aims for. It covers several round trips
+/// of a satellite link.
 const TARGET_LATENCY: Duration = Duration::from_secs(5);
 
-/// The smallest part, in bytes: one second at 128 kbit/s.
+/// The size of the smallest requested part of a file, in bytes. It takes one second at 128 kbit/s.
 const PART_BYTES_MIN: usize = 16 * 1024;
 
-/// The window is split into at least this many parts, so that requests and answers overlap.
+/// The minimum number of parts into which the window is split, so that requests and responses
+/// overlap.
 const PARTS_MIN: usize = 4;
 
-/// The first window, in bytes.
+/// The initial size of the window, in bytes.
 const BYTES_FIRST: usize = PARTS_MIN * PART_BYTES_MIN;
 
-/// The largest window, in bytes: almost three round trips at 20 Mbit/s and 600 ms.
+/// The maximum size of the window, in bytes. It covers almost three round trips of 600 ms at 20
+/// Mbit/s.
 const BYTES_MAX: usize = READS_MAX * FETCH_PART_BYTES_MAX;
 
 /// The largest factor by which the window grows in one round trip.
 const GROWTH_MAX: f64 = 8.0;
 
-/// The bytes that may be requested and not yet answered.
+/// The flow-control window of a file download, which limits the bytes that are requested but not
+/// yet received.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Window {
     bytes: usize,
@@ -59,10 +63,10 @@ impl Window {
         requested_bytes + self.part_bytes() <= self.bytes
     }
 
-    /// Adapts to an answer of `bytes` that arrived `latency` after its request.
+    /// Adapts the window to a response of `bytes` that arrived `latency` after its request.
     ///
-    /// Once a whole window has been answered with this latency, the window has been scaled by
-    /// `TARGET_LATENCY / latency`.
+    /// After responses for a full window have arrived with this latency, the window has been scaled
+    /// by `TARGET_LATENCY / latency`.
     #[expect(
         clippy::cast_possible_truncation,
         clippy::cast_precision_loss,
@@ -81,8 +85,8 @@ mod tests {
     use super::*;
     use std::collections::VecDeque;
 
-    /// Downloads for a minute over a loss-free link. Returns the bytes per second, and the latency
-    /// of the last answer.
+    /// Simulates a download of one minute over a link without packet loss. Returns the throughput
+    /// in bytes per second, and the latency of the last response.
     fn download(
         window: &mut Window,
         bytes_per_second: usize,
@@ -90,7 +94,7 @@ mod tests {
     ) -> (usize, Duration) {
         let mut in_flight = VecDeque::new();
         let mut now = Duration::ZERO;
-        let mut link_free = Duration::ZERO;
+        let mut link_free_at = Duration::ZERO;
         let mut latency = Duration::ZERO;
         let mut received = 0;
 
@@ -99,10 +103,11 @@ mod tests {
                 let bytes = window.part_bytes();
                 let transmission =
                     Duration::from_micros((bytes * 1_000_000 / bytes_per_second) as u64);
-                link_free = link_free.max(now + round_trip) + transmission;
-                in_flight.push_back((bytes, now, link_free));
+                link_free_at = link_free_at.max(now + round_trip) + transmission;
+                in_flight.push_back((bytes, now, link_free_at));
             }
 
+            // Advance the time to the arrival of the oldest response.
             let (bytes, requested, answered) =
                 in_flight.pop_front().expect("an empty window has room");
             now = answered;

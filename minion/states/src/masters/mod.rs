@@ -1,14 +1,16 @@
-//! How a running function asks masters: through the agent, which has the session.
+//! Lets a running function send requests to the masters. The requests go through the agent, which
+//! is the minion process that holds the session with a master.
 //!
 //! ```text
-//!   supervisor, salt-call ── Socket ──▶ agent.sock ──┐
-//!                                                    ├─ Relay ─▶ the agent's loop ─▶ its master of the moment
-//!   a thread of a swarm ──── Direct ─────────────────┘
+//!   job supervisor, salt-call ── Socket ─▶ agent.sock ─┐
+//!                                                      ├─ Relay ─▶ agent loop ─▶ current master
+//!   thread of a swarm ────────── Direct ───────────────┘
 //! ```
 //!
-//! **Invariants.** The agent repeats a call at the next master, and a [`Socket`] at the next agent,
-//! so a function notices neither a failover nor a restart. Only a call that might act twice fails
-//! instead. No answer is an error, never an empty answer.
+//! The agent retries a request at the next master, and a [`Socket`] retries it after the agent
+//! restarts. A function therefore notices neither a failover nor a restart. Only a request that is
+//! unsafe to repeat fails instead. A missing response is always an error, and never an empty
+//! result.
 
 mod socket;
 
@@ -25,35 +27,40 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Handle;
 
-/// How long one call waits for a master, or for the agent: several failovers.
+/// The maximum time that one request waits for a master or for the agent. It is long enough for
+/// several failovers.
 pub const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Reads of files that an agent has on their way at one time. The master holds only a few of their
-/// answers in memory.
+/// The maximum number of file reads that an agent has in flight. The master holds only a few of the
+/// responses in memory at a time.
 pub const READS_MAX: usize = 16;
 
+/// The error message for a response that does not match its request.
 const UNFITTING: &str = "the agent's answer does not fit the request";
 
-/// A master's answer, or why there is none.
+/// A master's response to a request, or the message that explains why there is none.
 pub type Answered = Result<Answer, String>;
 
-/// A request on its way. Calling it blocks until the answer is there.
+/// A request in flight. Calling the closure blocks until the response arrives.
 pub type Pending<'a, T = Answer> = Box<dyn FnOnce() -> Result<T, String> + 'a>;
 
-/// Hands a request to the loop of an agent in this process; `None` if the agent has stopped.
+/// A function that passes a request to the event loop of the agent in this process. Its future
+/// yields the response, or `None` if the agent has stopped.
 pub type Relay = Arc<dyn Fn(Request) -> BoxFuture<'static, Option<Response>> + Send + Sync>;
 
-/// What a function asks of the agent.
+/// A request from a running function to the agent, the minion process that holds the session with a
+/// master.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Request {
-    /// To ask a master.
+    /// A request that the agent forwards to a master.
     Master(Call),
-    /// To run one of the agent's own functions, such as `mine.get`.
+    /// A call of a function that the agent implements itself, such as `mine.get`.
     Agent(Invocation),
 }
 
 impl Request {
-    /// Returns whether sending this request twice does no more than sending it once.
+    /// Returns whether this request is safe to retry, because sending it twice has the same effect
+    /// as sending it once.
     fn is_repeatable(&self) -> bool {
         let Self::Agent(call) = self else { return true };
 
@@ -69,12 +76,13 @@ impl Encoded for Request {
     const KIND: u8 = 220;
 }
 
-/// The agent's answer to the [`Request`] of the same name.
+/// The agent's response to a [`Request`]. Each variant belongs to the request variant of the same
+/// name.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Response {
-    /// What the master said.
+    /// The master's response, or the reason why there is none.
     Master(Answered),
-    /// What the function gave, or why it failed.
+    /// The return value of the agent's function, or its error message.
     Agent(Result<Value, String>),
 }
 
@@ -82,12 +90,17 @@ impl Encoded for Response {
     const KIND: u8 = 221;
 }
 
-/// The masters and the agent, for a thread that may block.
+/// A blocking interface through which a running function reaches the minion's agent and, through
+/// the agent, the masters.
 pub trait Masters: Send + Sync {
-    /// Sends a request to the agent.
+    /// Sends a request to the agent without waiting. Call the returned closure to wait for the
+    /// response.
     fn request(&self, request: Request) -> Pending<'_, Response>;
 
-    /// Runs one of the agent's own functions.
+    /// Runs a function that the agent implements itself, such as `mine.get`, and waits for its
+    /// result.
+    ///
+    /// Fails if the function fails or the agent cannot be reached.
     fn call_agent(&self, call: Invocation) -> Result<Value, String> {
         match self.request(Request::Agent(call))()? {
             Response::Agent(result) => result,
@@ -95,7 +108,8 @@ pub trait Masters: Send + Sync {
         }
     }
 
-    /// Sends a call without waiting for its answer.
+    /// Sends `call` to a master without waiting. Call the returned closure to wait for the
+    /// response.
     fn send(&self, call: Call) -> Pending<'_> {
         let pending = self.request(Request::Master(call));
         Box::new(|| match pending()? {
@@ -104,17 +118,19 @@ pub trait Masters: Send + Sync {
         })
     }
 
-    /// Sends a call and waits for its answer.
+    /// Sends `call` to a master and waits for the response.
+    ///
+    /// Fails if the master rejects the call, or if no master responds in time.
     fn ask(&self, call: Call) -> Answered {
         self.send(call)()
     }
 }
 
-/// The masters of an agent in this process.
+/// An implementation of [`Masters`] for an agent that runs in the same process.
 pub struct Direct {
-    /// The way to the agent.
+    /// The function that passes requests to the agent's event loop.
     pub relay: Relay,
-    /// The agent's runtime.
+    /// The Tokio runtime on which the agent runs.
     pub runtime: Handle,
 }
 

@@ -1,7 +1,10 @@
-//! The agent's unix socket in the data directory: one call a connection, each direction ended by
-//! closing it.
+//! The agent's Unix socket in the data directory, through which other processes of the minion send
+//! requests.
 //!
-//! **It refuses** other users than the agent's own and root: the pillar passes here.
+//! Each connection carries one request and one response. Each side marks the end of its message by
+//! closing its direction of the connection.
+//!
+//! Only root and the agent's own user may use the socket, because the pillar passes through it.
 
 use super::{Masters, PATIENCE, Pending, Relay, Request, Response};
 use futures::StreamExt;
@@ -17,38 +20,52 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixListener;
 
+/// The name of the socket in the data directory.
 const FILE: &str = "agent.sock";
 
-/// Pause before the agent is tried again.
+/// The delay before a client retries the agent, and before the agent continues after a failed
+/// connection.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Pause before the agent tries again to listen, on a disk that is full or read-only.
+/// The delay before the agent tries again to create its socket, for example on a full or read-only
+/// disk.
 const LISTEN_AGAIN: Duration = Duration::from_secs(5);
 
-/// Connections that are served at one time; more wait in the kernel.
+/// The maximum number of connections that are served concurrently. Further connections wait in the
+/// kernel's backlog.
 const CONNECTIONS_MAX: usize = 64;
 
-/// Longest call, in bytes: it has to fit a session message with its envelope.
+/// The maximum size of a request, in bytes. A request and its envelope must fit into one session
+/// message to a master.
 const CALL_BYTES_MAX: u64 = SESSION_MESSAGE_BYTES_MAX as u64 / 2;
 
-/// The masters of the agent that runs in a data directory.
+/// An implementation of [`Masters`] that reaches the agent of a data directory through the agent's
+/// Unix socket.
 pub struct Socket {
     data_dir: PathBuf,
+    /// The maximum time for which a request is retried while the agent is unreachable.
     patience: Duration,
 }
 
 impl Socket {
-    /// For the agent of `data_dir`, which need not run at this moment.
+    /// Creates a client for the agent of `data_dir`. The agent need not be running yet, because
+    /// requests wait for it.
     pub fn of(data_dir: &Path) -> Self {
         Self { data_dir: data_dir.into(), patience: PATIENCE }
     }
 
-    /// The same for a person at a terminal: an agent that does not run now is not waited for.
+    /// Creates a client for interactive use. If the agent of `data_dir` is not running now,
+    /// requests fail immediately instead of waiting for it.
     pub fn of_running(data_dir: &Path) -> Self {
-        let runs = with_address(data_dir, UnixStream::connect).is_ok();
-        Self { data_dir: data_dir.into(), patience: if runs { PATIENCE } else { Duration::ZERO } }
+        let is_running = with_address(data_dir, UnixStream::connect).is_ok();
+        Self {
+            data_dir: data_dir.into(),
+            patience: if is_running { PATIENCE } else { Duration::ZERO },
+        }
     }
 
+    /// Connects to the agent and sends an encoded request. Returns the stream from which to read
+    /// the response.
     fn write(&self, request: &[u8]) -> io::Result<UnixStream> {
         let mut stream = with_address(&self.data_dir, UnixStream::connect)?;
         stream.write_all(request)?;
@@ -58,11 +75,14 @@ impl Socket {
 }
 
 impl Masters for Socket {
+    #[expect(clippy::disallowed_methods, reason = "callers are threads that may block")]
     fn request(&self, request: Request) -> Pending<'_, Response> {
         let is_repeatable = request.is_repeatable();
         let request = encode(&request);
         let mut sent = self.write(&request);
         Box::new(move || {
+            // Retry until the agent responds. A request that may have reached the agent is retried
+            // only if it is safe to repeat.
             let mut waited = Duration::ZERO;
             loop {
                 let may_have_run = sent.is_ok();
@@ -91,20 +111,26 @@ impl Masters for Socket {
     }
 }
 
+/// Reads the agent's response to the end of the stream and decodes it.
 fn read(mut stream: UnixStream) -> io::Result<Response> {
     let mut bytes = Vec::new();
     stream.read_to_end(&mut bytes)?;
     decode(&bytes).map_err(io::Error::other)
 }
 
-/// The address of a socket has at most 107 bytes, and the path of a data directory may have more.
+/// Calls `open` with a short address for the agent's socket in `data_dir`.
+///
+/// The address goes through `/proc/self/fd`, because a socket address is limited to 107 bytes and
+/// the path of a data directory may be longer.
 fn with_address<T>(data_dir: &Path, open: impl FnOnce(String) -> io::Result<T>) -> io::Result<T> {
     let dir = File::open(data_dir)?;
     open(format!("/proc/self/fd/{}/{FILE}", dir.as_raw_fd()))
 }
 
-/// Relays the calls that come to the socket of `data_dir`, until the future is dropped. The caller
-/// holds the directory's lock.
+/// Listens on the agent's socket in `data_dir` and passes each request to `relay`, until the future
+/// is dropped.
+///
+/// The caller must hold the lock of the data directory, because any existing socket is replaced.
 pub async fn serve(data_dir: &Path, relay: Relay) {
     let listener = loop {
         let _ = fs::remove_file(data_dir.join(FILE));
@@ -129,6 +155,8 @@ pub async fn serve(data_dir: &Path, relay: Relay) {
     connections.for_each_concurrent(CONNECTIONS_MAX, serve_one).await;
 }
 
+/// Serves one connection by reading its request, relaying it and writing the response. Fails if the
+/// peer is neither root nor the agent's own user.
 async fn answer(mut stream: tokio::net::UnixStream, relay: &Relay) -> io::Result<()> {
     if ![0, rustix::process::geteuid().as_raw()].contains(&stream.peer_cred()?.uid()) {
         return Err(io::ErrorKind::PermissionDenied.into());

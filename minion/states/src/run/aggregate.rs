@@ -1,9 +1,9 @@
-//! `aggregate`: the packages of neighbouring `pkg.installed` states in one transaction of the
-//! package manager.
+//! Implements `aggregate`, which installs the packages of consecutive `pkg.installed` states in one
+//! transaction of the package manager.
 //!
-//! **Invariants.** Only states that are certain to run next, and that name nothing but packages,
-//! take part. Each of them still runs by itself afterwards, so one wrong name fails one state, and
-//! each reports its own packages, so `watch` works as ever.
+//! A state takes part only if it is certain to run next and specifies nothing but package names.
+//! Each state still runs on its own afterwards. A wrong name therefore fails only its own state,
+//! and each state reports its own packages, so that `watch` works as usual.
 
 use saltern_modules::{HostMut, find_state};
 use saltern_sls::compile::{State, is_requisite};
@@ -12,41 +12,57 @@ use saltern_sls::run::Run;
 use saltern_wire::{Map, StateResult, Value};
 use std::collections::BTreeMap;
 
+/// The only state function that is aggregated.
 const FUNCTION: &str = "pkg.installed";
 
-/// The changes of a transaction that wait for their states, by tag.
+/// The package changes of an aggregated installation that have not been reported yet, keyed by the
+/// tag of the state to which they belong.
 #[derive(Default)]
 pub(super) struct Aggregate(BTreeMap<String, Map>);
 
 impl Aggregate {
-    /// Installs for the current state and its neighbours, if they ask for that. `by_default` is the
-    /// option `state_aggregate`.
+    /// Installs the packages of the current state and the states directly after it in one
+    /// transaction, if at least two of them enable `aggregate`. Does nothing while changes of an
+    /// earlier transaction are unreported.
+    ///
+    /// `by_default` is the option `state_aggregate`, which applies to states without the argument.
     pub(super) fn install(&mut self, host: &HostMut, run: &Run, by_default: bool) {
-        let Some(function) = find_state(FUNCTION).filter(|_| self.0.is_empty()) else { return };
-        let willing =
+        if !self.0.is_empty() {
+            return;
+        }
+        let Some(function) = find_state(FUNCTION) else { return };
+
+        // Collect the consecutive states that can be aggregated. A group needs at least two.
+        let candidates =
             run.upcoming().take_while(|state| state.flag("aggregate").unwrap_or(by_default));
         let group: Vec<(String, Vec<String>)> =
-            willing.map_while(|state| Some((state.tag(), packages(state)?))).collect();
-        let [(first, _), _, ..] = &group[..] else { return };
-        let all: Value = group.iter().flat_map(|(_, names)| names.clone()).collect();
+            candidates.map_while(|state| Some((state.tag(), packages(state)?))).collect();
+        let [(first_tag, _), _, ..] = &group[..] else { return };
+
+        // Install all their packages at once, then assign each change to its state.
+        let all_packages: Value = group.iter().flat_map(|(_, names)| names.clone()).collect();
         let report = function.run(
             host,
-            &Map::from_iter([("name".into(), all[0].clone()), ("pkgs".into(), all)]),
+            &Map::from_iter([
+                ("name".into(), all_packages[0].clone()),
+                ("pkgs".into(), all_packages),
+            ]),
             false,
         );
         self.0 = group.iter().map(|(tag, _)| (tag.clone(), Map::new())).collect();
 
         for (package, change) in report.changes.as_object().into_iter().flatten() {
-            // Dependencies go to the first state.
+            // A package that no state names is a dependency, and is reported by the first state.
             let owner = group
                 .iter()
                 .find(|(_, names)| names.contains(package))
-                .map_or(first, |(tag, _)| tag);
+                .map_or(first_tag, |(tag, _)| tag);
             self.0.entry(owner.clone()).or_default().insert(package.clone(), change.clone());
         }
     }
 
-    /// Adds what was installed for a state to its own report.
+    /// Adds the packages that were installed for `state` in an aggregated transaction to the
+    /// state's `report`.
     pub(super) fn credit(&mut self, state: &State, report: &mut StateResult) {
         let Some(mut changes) = self.0.remove(&state.tag()).filter(|changes| !changes.is_empty())
         else {
@@ -62,16 +78,17 @@ impl Aggregate {
     }
 }
 
-/// The names of a state that has no versions, options or conditions.
+/// Returns the package names of `state` if it can be aggregated. Returns `None` if it is not
+/// `pkg.installed`, or has versions, options or conditions.
 fn packages(state: &State) -> Option<Vec<String>> {
-    let plain = |key: &String| {
+    let is_allowed_key = |key: &String| {
         key.starts_with("__")
             || is_requisite(key)
             || ["state", "fun", "name", "pkgs", "order", "aggregate"].contains(&key.as_str())
     };
     let names = state.list(if state.chunk.contains_key("pkgs") { "pkgs" } else { "name" });
-    let simple = state.full_function() == FUNCTION
-        && state.chunk.keys().all(plain)
+    let can_aggregate = state.full_function() == FUNCTION
+        && state.chunk.keys().all(is_allowed_key)
         && names.iter().all(|name| name.as_str().is_some());
-    simple.then(|| names.iter().map(text).collect())
+    can_aggregate.then(|| names.iter().map(text).collect())
 }

@@ -1,4 +1,5 @@
-//! The loop of a run: performs the engine's calls on this host, and gives Salt's return.
+//! The main loop of a state run. It performs the calls that the state engine requests on this host,
+//! and builds the return in Salt's format.
 
 use super::aggregate::Aggregate;
 use super::check::arguments_for;
@@ -18,10 +19,15 @@ use serde_json::json;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Salt's retcode of a run with a failed state.
+/// Salt's return code for a run in which a state failed.
 const RETCODE_FAILED: i32 = 2;
 
 impl Engine {
+    /// Runs the compiled states in `low`, as a dry run if `test` is true. Returns the result in
+    /// Salt's format, and the finished run.
+    ///
+    /// Progress is written to the log and to `lock`. Each state call goes through `observer`. The
+    /// run ends early if the host is stopped.
     pub(super) fn apply(
         &self,
         low: Low,
@@ -29,20 +35,24 @@ impl Engine {
         test: bool,
         observer: &mut Observer<'_>,
     ) -> (Returned, Run) {
-        let [failhard, aggregates] =
+        let [failhard, aggregate_by_default] =
             ["failhard", "state_aggregate"].map(|name| self.sources.option(name) == true);
         let total = low.states().count();
         let clock = &self.host.context.clock;
-        let began = clock.monotonic();
-        let began_at = self.sources.templates.now();
+        let started = clock.monotonic();
+        let started_at = self.sources.templates.now();
 
         let mut run = Run::new(low, Options { test, failhard });
-        let mut announced = String::new();
+        let mut last_progress = String::new();
         let mut aggregate = Aggregate::default();
-        while let Some(call) =
-            run.next(clock.monotonic().saturating_sub(began)).filter(|_| !self.host.is_stopped())
-        {
+        while let Some(call) = run.next(clock.monotonic().saturating_sub(started)) {
+            if self.host.is_stopped() {
+                break;
+            }
+
             self.note_for_salt(run.finished());
+
+            // Report progress once per state, although a state may need several calls.
             let number = run.finished().len() + 1;
             let progress = run.current().map(|state| {
                 format!(
@@ -53,17 +63,18 @@ impl Engine {
                 )
             });
 
-            if let Some(progress) = progress.filter(|progress| *progress != announced) {
+            if let Some(progress) = progress.filter(|progress| *progress != last_progress) {
                 tracing::info!("Running {progress}");
                 lock.inspect(|lock| lock.tell(&progress));
-                announced = progress;
+                last_progress = progress;
             }
 
-            // With `failhard`, or under a plan, no later state is certain to run.
+            // Do not aggregate with `failhard` or under a plan, because later states may never run.
             if !test && !failhard && !observer.is_guarded() {
-                aggregate.install(&self.host, &run, aggregates);
+                aggregate.install(&self.host, &run, aggregate_by_default);
             }
 
+            // Perform the call and pass its outcome back to the state engine.
             let mut outcome = self
                 .perform(call, observer)
                 .unwrap_or_else(|failure| Outcome::Failed(failure.to_string()));
@@ -74,10 +85,11 @@ impl Engine {
             run.handle(outcome);
         }
 
+        // Build Salt's return, with one entry per state.
         let entries = run.finished().iter().enumerate();
         let mut results: Map = entries
             .map(|(number, finished)| {
-                (finished.state.tag(), entry(number, finished, &began_at, test))
+                (finished.state.tag(), entry(number, finished, &started_at, test))
             })
             .collect();
 
@@ -91,8 +103,12 @@ impl Engine {
             }
         }
 
+        // A dry run lists the commands that templates ran, in the entry of the first state.
         let commands = self.host.kept::<TemplateCommands>().0.take();
-        if let Some(first) = results.values_mut().next().filter(|_| test && !commands.is_empty()) {
+        if test
+            && !commands.is_empty()
+            && let Some(first) = results.values_mut().next()
+        {
             first["__template_commands__"] = commands.into();
         }
 
@@ -100,6 +116,8 @@ impl Engine {
         (Returned { value: results.into(), retcode: if failed { RETCODE_FAILED } else { 0 } }, run)
     }
 
+    /// Performs one call that the state engine requests, such as a state function, a condition or a
+    /// sleep before a retry. New secrets are saved first, because the call could reveal them.
     fn perform(&self, call: Call, observer: &mut Observer<'_>) -> Result<Outcome, FunctionError> {
         self.sources.keep_secrets()?;
         Ok(Outcome::Value(match call {
@@ -113,7 +131,8 @@ impl Engine {
                 .into(),
             Call::Exists(path) => self.host.file_type(path)?.is_some().into(),
             Call::Sleep { interval, splay } => {
-                // A state that is tried again may be waiting for a mine value.
+                // Clear the cached mine results, because a retried state may be waiting for a new
+                // value.
                 self.sources.mined.take();
                 let extra = Duration::from_secs(
                     self.sources.templates.random() % splay.as_secs().saturating_add(1),
@@ -123,6 +142,8 @@ impl Engine {
         }))
     }
 
+    /// Runs one state function, through stock Salt if the state is bridged. After a real run of a
+    /// state with `reload_pillar`, discards the pillar so that it is rendered again.
     pub(super) fn call_state(&self, call: StateCall) -> Result<StateResult, FunctionError> {
         let reloads = !call.test && call.state.flag("reload_pillar") == Some(true);
         let report = if self.is_bridged(&call.state) {
@@ -136,17 +157,24 @@ impl Engine {
         Ok(report)
     }
 
+    /// Runs a built-in state function, or its watch handler if `changed` lists watched states that
+    /// have changed.
+    ///
+    /// Fails if the function has no watch handler but needs one.
     fn call_built_in(
         &self,
         StateCall { state, arguments, test, changed, required }: StateCall,
     ) -> Result<StateResult, FunctionError> {
-        // A listener's own function is `mod_watch`; its chunk has the one that it was declared
-        // with.
+        // For a listener, `state.function` is `mod_watch`. The chunk still has the function with
+        // which the state was declared.
         let name = format!("{}.{}", state.module, text(&state.chunk["fun"]));
         let cannot_react = || {
             FunctionError::Failed(format!("{name} cannot react to watch or listen; use onchanges"))
         };
         let function = find_state(&name).ok_or_else(cannot_react)?;
+
+        // `runas` and `umask` apply to the whole call, unless the function takes them as
+        // parameters.
         let [runas, umask] = ["runas", "umask"].map(|key| {
             let value =
                 arguments.get(key).filter(|value| !value.is_null() && !function.takes(key))?;
@@ -154,6 +182,7 @@ impl Engine {
         });
         let mut arguments = arguments_for(function, arguments);
         arguments.extend(relations(&state, changed.as_deref().unwrap_or_default(), &required));
+
         self.sources.begin(&state);
         self.host.set_login(runas, umask);
         let report = match changed {
@@ -165,8 +194,11 @@ impl Engine {
     }
 }
 
-/// What some functions have to know of other states: `file.accumulated` whom it feeds, `clean`
-/// which files to keep.
+/// Builds the hidden arguments that describe related states to a state function.
+///
+/// - `__reqs__` names the watched states that changed.
+/// - `__dependents__` names the states into which `file.accumulated` feeds its text.
+/// - `__required__` holds the required file states, whose files `clean` must keep.
 fn relations(
     state: &State,
     changed: &[Arc<State>],
@@ -176,7 +208,7 @@ fn relations(
     let dependents = dependents
         .into_iter()
         .map(|item| text(&pairs(&item).pop().map_or(item, |(_, target)| target)));
-    let kept =
+    let required_files =
         required.iter().filter(|other| other.module == "file" && state.flag("clean") == Some(true));
     let chunk = |other: &Arc<State>| {
         other.chunk.iter().map(|(key, value)| (key.clone(), to_json(value))).collect::<Map>()
@@ -187,37 +219,45 @@ fn relations(
             changed.iter().map(|other| format!("{}: {}", other.module, other.id)).collect(),
         ),
         ("__dependents__".into(), dependents.collect()),
-        ("__required__".into(), kept.map(chunk).collect()),
+        ("__required__".into(), required_files.map(chunk).collect()),
     ]
 }
 
-/// One state of the return.
-fn entry(number: usize, finished: &Finished, began_at: &Zoned, test: bool) -> Value {
+/// Builds the entry for one finished state in Salt's return. `run_number` is the state's position
+/// in the run, and `started_at` is the time at which the run started.
+fn entry(run_number: usize, finished: &Finished, started_at: &Zoned, test: bool) -> Value {
     let Finished { state, report, commands, .. } = finished;
+    let start_time = started_at.time().wrapping_add(finished.started);
     let mut entry = json!({
-        "name": state.name, "changes": report.changes, "result": report.result, "comment": report.comment,
-        "__sls__": state.sls, "__run_num__": number,
-        "start_time": began_at.time().wrapping_add(finished.started).strftime("%H:%M:%S.%6f").to_string(),
+        "name": state.name,
+        "changes": report.changes,
+        "result": report.result,
+        "comment": report.comment,
+        "__sls__": state.sls,
+        "__run_num__": run_number,
+        "start_time": start_time.strftime("%H:%M:%S.%6f").to_string(),
         "duration": finished.duration.as_micros() as f64 / 1000.0,
         "__id__": state.id,
     });
 
-    let hidden = state.flag("no_log") == Some(true);
+    // Each optional field is set only if its condition holds. `no_log` masks all details.
+    let no_log = state.flag("no_log") == Some(true);
     let optional = [
         ("__source__", !state.place.file.is_empty(), json!(state.place.to_string())),
         ("__state_ran__", !finished.ran, json!(false)),
         ("__may_run__", report.may_run, json!(true)),
-        ("__commands__", test && !hidden && !commands.is_empty(), json!(commands)),
+        ("__commands__", test && !no_log && !commands.is_empty(), json!(commands)),
         ("warnings", !report.warnings.is_empty(), json!(report.warnings)),
-        ("name", hidden, json!(MASK)),
-        ("comment", hidden, json!(MASK)),
+        ("name", no_log, json!(MASK)),
+        ("comment", no_log, json!(MASK)),
     ];
 
-    optional
-        .into_iter()
-        .filter(|(_, applies, _)| *applies)
-        .for_each(|(key, _, value)| entry[key] = value);
-    if hidden {
+    for (key, applies, value) in optional {
+        if applies {
+            entry[key] = value;
+        }
+    }
+    if no_log {
         mask(&mut entry["changes"]);
     }
 

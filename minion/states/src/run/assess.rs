@@ -1,5 +1,5 @@
-//! Joins [`crate::assess`](mod@crate::assess) to this program's functions, and to the check that a
-//! real run begins with.
+//! Connects [`crate::assess`](mod@crate::assess) to the minion's built-in functions, and to the
+//! validation with which a real run starts.
 
 use super::engine::{Engine, Site, failed};
 use super::roots::Roots;
@@ -16,8 +16,8 @@ use saltern_wire::{Map, Value};
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// Stands for the agent that the minions will have, so that its functions count as built in. Its
-/// mine is empty.
+/// A stand-in for the minion's agent during an assessment, so that the agent's functions count as
+/// built in. `mine.get` returns an empty result, and all other requests fail.
 struct Unreachable;
 
 impl Masters for Unreachable {
@@ -31,8 +31,13 @@ impl Masters for Unreachable {
     }
 }
 
-/// Assesses the local trees for these minions, given as grains by id. Templates run commands only
-/// `against_salt`.
+/// Assesses how the local state tree and pillar tree would behave under Saltern. `minions` maps
+/// each minion ID to its grains.
+///
+/// With `against_salt`, the trees are also rendered by stock Salt and compared, and templates may
+/// run commands. Without it, templates can call only read-only functions.
+///
+/// Fails if a tree cannot be read or stock Salt does not start.
 pub fn assess(
     context: Context,
     mut settings: StateSettings,
@@ -40,6 +45,7 @@ pub fn assess(
     minions: &Map,
     against_salt: bool,
 ) -> Result<Assessment, FunctionError> {
+    // Turn the bridge off, so that everything that needs it becomes a finding.
     settings.salt.bridge = false;
     let engine = Engine::at(
         context,
@@ -47,9 +53,9 @@ pub fn assess(
         Site { masters: Some(Arc::new(Unreachable)), ..Site::local(data_dir) },
     );
 
-    let sources = &engine.sources;
+    let run_context = &engine.sources;
     let minion = |(id, grains): (&String, &Value)| {
-        let mut options = sources.options.borrow().clone();
+        let mut options = run_context.options.borrow().clone();
         options.insert("id".into(), id.as_str().into());
         let [grains, pillar, options] =
             [grains, &Map::new().into(), &options.into()].map(|data| from_json(data, false));
@@ -63,22 +69,23 @@ pub fn assess(
     };
 
     let host =
-        |for_pillar| Arc::new(Offline { host: sources.templates.clone(), may_run, for_pillar });
-    let own = sources.own_python()?;
-    let subject = Subject {
-        files: sources.files(),
-        pillar: Arc::new(Roots::of_pillar(&sources.settings)),
-        environment: sources.settings.options.get("saltenv").and_then(Value::as_str),
-        own: &own,
+        |for_pillar| Arc::new(Offline { host: run_context.templates.clone(), may_run, for_pillar });
+    let custom_python = run_context.own_python()?;
+    let input = Subject {
+        files: run_context.files(),
+        pillar: Arc::new(Roots::of_pillar(&run_context.settings)),
+        environment: run_context.settings.options.get("saltenv").and_then(Value::as_str),
+        own: &custom_python,
         minions: &minions.iter().map(minion).collect::<Vec<_>>(),
         host: host(false),
         pillar_host: host(true),
         has_state: |name| find_state(name).is_some(),
-        judge: &|state| engine.objections(&own, state).into_errors(),
+        judge: &|state| engine.objections(&custom_python, state).into_errors(),
     };
 
-    let bridge =
-        || Bridge::new(sources.settings.salt.process.clone(), engine.host.context.clock.clone());
-    crate::assess::assess(&subject, against_salt.then_some(&bridge as &dyn Fn() -> Bridge))
+    let new_bridge = || {
+        Bridge::new(run_context.settings.salt.process.clone(), engine.host.context.clock.clone())
+    };
+    crate::assess::assess(&input, against_salt.then_some(&new_bridge as &dyn Fn() -> Bridge))
         .map_err(failed)
 }

@@ -1,5 +1,7 @@
-//! Before the first state: gives the bridge what is not built in, or refuses the run and names each
-//! such thing with its place.
+//! Validates a compiled run before its first state.
+//!
+//! Anything that is not built in is passed to stock Salt through the bridge. If the bridge is off
+//! or cannot help, the run is rejected with an error that names each such feature and its location.
 
 use super::engine::Engine;
 use crate::assess::{FileTemplate, Offline};
@@ -14,7 +16,8 @@ use saltern_wire::{Map, Value};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// Arguments that every state may have. A function gets one only if its signature names it.
+/// The global arguments that any state may have. A state function receives one only if its
+/// signature names it.
 const GLOBAL: [&str; 21] = [
     "state",
     "fun",
@@ -39,20 +42,21 @@ const GLOBAL: [&str; 21] = [
     "saltenv",
 ];
 
-/// Global arguments whose effect neither engine has here.
+/// The global arguments that are supported neither by the built-in engine nor through the bridge.
 const UNSUPPORTED: [&str; 2] = ["fire_event", "reload_grains"];
 
-/// State modules that talk to Salt's own master or minion.
+/// The state modules that need Salt's own master or minion daemon.
 const OF_DAEMONS: [&str; 4] = ["salt", "event", "schedule", "beacon"];
 
-/// Why a state cannot run on what is built in.
+/// The reasons why a state cannot run with built-in functions alone, grouped by what the bridge to
+/// stock Salt can do about them.
 #[derive(Default)]
 pub(super) struct Objections {
-    /// The bridge does not help.
+    /// The problems that the bridge cannot solve.
     refusals: Vec<Error>,
-    /// Salt has to run the state.
+    /// The reasons why stock Salt must run the state itself.
     of_state: Vec<Error>,
-    /// Salt has to run a function of its conditions or slots.
+    /// The execution functions in the state's conditions or slots that stock Salt must run.
     of_functions: Vec<Error>,
 }
 
@@ -63,138 +67,169 @@ impl Objections {
 }
 
 impl Engine {
+    /// Validates all states of a run before the first one starts, and prepares stock Salt for those
+    /// that are not built in.
+    ///
+    /// Fails with all errors found if a state is invalid, or needs the bridge while the bridge is
+    /// off.
     pub(super) fn check(&self, low: &Low) -> Result<(), Vec<Error>> {
-        let unplaced = |failure: FunctionError| vec![Place::default().refuse(failure.to_string())];
-        let own = self.sources.own_python().map_err(unplaced)?;
+        let without_location =
+            |failure: FunctionError| vec![Place::default().refuse(failure.to_string())];
+        let custom_python = self.sources.own_python().map_err(without_location)?;
         let has_bridge = self.sources.settings.salt.bridge;
 
         let mut errors = Vec::new();
         let mut bridged = Vec::new();
-        let mut clean = BTreeSet::new();
+        let mut clean_imports = BTreeSet::new();
         for state in low.states() {
-            let objections = self.objections(&own, state);
-            bridged.extend((!objections.of_state.is_empty()).then_some(state));
+            let objections = self.objections(&custom_python, state);
+            if !objections.of_state.is_empty() {
+                bridged.push(state);
+            }
             errors.extend(objections.into_errors());
-            // A template that cannot be read fails where it is fetched.
-            errors.extend(self.check_templates(&own, state, &mut clean).unwrap_or_default());
+
+            // Ignore a template that cannot be read. That error is reported when it is fetched.
+            errors.extend(
+                self.check_templates(&custom_python, state, &mut clean_imports).unwrap_or_default(),
+            );
         }
 
-        // No template names the grains of a tree's own Python, and each would take their absence
-        // for an answer.
-        errors.extend(own.grains().map(|place| place.needs_bridge("a module of grains")));
+        // Custom Python grains always need the bridge. A template would not fail without them, but
+        // would silently treat them as unset.
+        errors.extend(custom_python.grains().map(|place| place.needs_bridge("a module of grains")));
         let needs_salt = !errors.is_empty();
+
+        // Drop duplicates, and the errors that the bridge solves if it is enabled.
         let mut seen = BTreeSet::new();
         errors.retain(|error| {
             !(has_bridge && error.needs_bridge()) && seen.insert(error.to_string())
         });
         match (errors.is_empty(), needs_salt) {
             (false, _) => Err(errors),
-            (true, true) => self.hand_to_salt(low, &bridged).map_err(unplaced),
+            (true, true) => self.hand_to_salt(low, &bridged).map_err(without_location),
             (true, false) => Ok(()),
         }
     }
 
-    pub(super) fn objections(&self, own: &OwnPython, state: &State) -> Objections {
-        let refuse = |cause: String| state.place.refuse(format!("state '{}': {cause}", state.id));
-        let bridge = |what: String| state.place.needs_bridge(what);
+    /// Returns the reasons why `state` cannot run with built-in functions alone. `custom_python`
+    /// lists the state tree's own modules, which override built-in functions.
+    pub(super) fn objections(&self, custom_python: &OwnPython, state: &State) -> Objections {
+        let refuse = |reason: String| state.place.refuse(format!("state '{}': {reason}", state.id));
+        let needs_bridge = |what: String| state.place.needs_bridge(what);
         let name = state.full_function();
 
-        let mut found = Objections::default();
-        let mut run = Vec::new();
+        let mut problems = Objections::default();
+        let mut module_run_functions = Vec::new();
+
+        // Check the state function itself and, if it is built in, its arguments.
         let function = find_state(&name);
-        match (function, own.states.get(&name)) {
-            (_, Some(place)) => {
-                found.of_state.push(bridge(format!("the state function '{name}' of {place}")))
-            }
+        match (function, custom_python.states.get(&name)) {
+            (_, Some(place)) => problems
+                .of_state
+                .push(needs_bridge(format!("the state function '{name}' of {place}"))),
             (None, None) if OF_DAEMONS.contains(&state.module.as_str()) => {
-                found
+                problems
                     .refusals
                     .push(refuse(format!("the state function '{name}' needs Salt's own daemons")));
             }
-            (None, None) => found.of_state.push(bridge(format!("the state function '{name}'"))),
+            (None, None) => {
+                problems.of_state.push(needs_bridge(format!("the state function '{name}'")))
+            }
             (Some(function), None) => {
                 let chunk =
                     state.chunk.iter().map(|(key, value)| (key.clone(), to_json(value))).collect();
                 let arguments = arguments_for(function, chunk);
-                found.of_state.extend(foreign_arguments(function, state).into_iter().map(bridge));
+                problems
+                    .of_state
+                    .extend(foreign_arguments(function, state).into_iter().map(needs_bridge));
 
-                if found.of_state.is_empty()
+                if problems.of_state.is_empty()
                     && let Err(error) = function.bind(&arguments)
                 {
                     let summary = Some(refuse(error.problem.clone()).message);
-                    found.refusals.push(Error { summary, ..refuse(error.to_string()) });
+                    problems.refusals.push(Error { summary, ..refuse(error.to_string()) });
                 }
 
                 if state.module == "module" {
-                    run.extend(
+                    module_run_functions.extend(
                         modules::module_run_calls(&arguments).into_iter().map(|call| call.function),
                     );
                 }
             }
         }
 
+        // Reject unsupported global arguments, unless the function handles them itself.
         let is_set = |key: &&&str| {
             state.flag(key) == Some(true) && !function.is_some_and(|function| function.takes(key))
         };
         let unsupported = UNSUPPORTED.iter().filter(is_set);
-        found.refusals.extend(
+        problems.refusals.extend(
             unsupported.map(|key| refuse(format!("the global argument '{key}' is not built in"))),
         );
 
-        for (names, errors) in
-            [(run, &mut found.of_state), (functions_of(state), &mut found.of_functions)]
-        {
-            for name in names.iter().filter(|name| !self.runs_built_in(own, name)) {
+        // Check the execution functions that `module.run`, conditions and slots call.
+        for (names, errors) in [
+            (module_run_functions, &mut problems.of_state),
+            (functions_of(state), &mut problems.of_functions),
+        ] {
+            for name in names.iter().filter(|name| !self.runs_built_in(custom_python, name)) {
                 if needs_daemons(name) {
-                    found.refusals.push(refuse(format!(
+                    problems.refusals.push(refuse(format!(
                         "the execution function '{name}' is not available to states"
                     )));
                 } else {
-                    errors.push(bridge(format!("the execution function '{name}'")));
+                    errors.push(needs_bridge(format!("the execution function '{name}'")));
                 }
             }
         }
 
-        found
+        problems
     }
 
-    /// Whether an execution function is built in, and the tree has no version of its own.
-    fn runs_built_in(&self, own: &OwnPython, function: &str) -> bool {
-        self.sources.templates.is_built_in(function) && !own.functions.contains_key(function)
+    /// Returns whether an execution function is built in and is not overridden by a custom module
+    /// in the state tree.
+    fn runs_built_in(&self, custom_python: &OwnPython, function: &str) -> bool {
+        self.sources.templates.is_built_in(function)
+            && !custom_python.functions.contains_key(function)
     }
 
-    /// What the state's templates would miss when it runs. Formulas have branches for other
-    /// systems, so a template that names such a thing passes if a trial gets to its end. `clean`
-    /// holds the imports that name none.
+    /// Returns an error for each function or filter that the state's file templates need and that
+    /// is not built in. Returns `None` if a template or the pillar cannot be loaded.
+    ///
+    /// Formulas often have branches for other systems. A template that names such a function
+    /// therefore passes if a trial rendering succeeds.
+    ///
+    /// `clean_imports` caches the imported files that are known to name no such function.
     fn check_templates(
         &self,
-        own: &OwnPython,
+        custom_python: &OwnPython,
         state: &State,
-        clean: &mut BTreeSet<String>,
+        clean_imports: &mut BTreeSet<String>,
     ) -> Option<Vec<Error>> {
         let files = self.sources.files();
         let templates = &self.sources.templates;
         let mut errors = Vec::new();
         for template in FileTemplate::of(&*files, state).ok()? {
-            let suspects =
-                template.suspects(&*files, &|name| self.runs_built_in(own, name), clean).ok()?;
-            if suspects.is_empty() {
+            let unsupported = template
+                .suspects(&*files, &|name| self.runs_built_in(custom_python, name), clean_imports)
+                .ok()?;
+            if unsupported.is_empty() {
                 continue;
             }
 
-            clean.clear();
+            // One of the cached imports may be the source of these names, so forget them all.
+            clean_imports.clear();
             let host = Arc::new(Offline {
                 host: templates.clone(),
                 may_run: is_read_only,
                 for_pillar: false,
             });
 
-            if template
-                .render(&Renderer::new(files.clone(), host, self.renderer().ok()?.minion()))
-                .is_err()
-            {
+            // Report the names only if the template really fails to render without them.
+            let renderer = Renderer::new(files.clone(), host, self.renderer().ok()?.minion());
+            if template.render(&renderer).is_err() {
                 errors.extend(
-                    suspects
+                    unsupported
                         .into_iter()
                         .map(|error| Error { via: vec![state.place.clone()], ..error }),
                 );
@@ -210,28 +245,35 @@ fn is_read_only(function: &str) -> bool {
     catalog::has(function, Flag::ReadOnly)
 }
 
-/// What the arguments ask of a built-in state function that only Salt's can do.
+/// Describes each feature that the state's arguments request and that only Salt's version of
+/// `function` supports. These are binary data, `provider`, other template engines and serializers,
+/// and S3 or Swift sources.
 fn foreign_arguments(function: &modules::State, state: &State) -> Vec<String> {
     let given = |key: &str| state.chunk.get(key).filter(|value| value.is_true()).map(text);
     let binary = state.chunk.iter().filter(|(_, value)| is_binary(value));
-    let mut foreign: Vec<String> =
+    let mut features: Vec<String> =
         binary.map(|(key, _)| format!("binary data as '{key}'")).collect();
-    foreign.extend(
+
+    features.extend(
         given("provider")
             .filter(|_| !function.takes("provider"))
             .map(|_| "the global argument 'provider'".into()),
     );
+
+    // In the `postgres_*` states, `template` names a database and not a template engine.
     let engine = given("template").filter(|engine| {
         engine != "jinja" && function.takes("template") && !state.module.starts_with("postgres")
     });
-    foreign.extend(engine.map(|engine| format!("the template engine '{engine}'")));
+    features.extend(engine.map(|engine| format!("the template engine '{engine}'")));
+
     let serializer =
         given("serializer").or(given("formatter")).filter(|_| function.name == "file.serialize");
     let serializer =
         serializer.filter(|name| !["yaml", "json"].contains(&name.to_lowercase().as_str()));
-    foreign.extend(serializer.map(|name| format!("the serializer '{name}'")));
+    features.extend(serializer.map(|name| format!("the serializer '{name}'")));
 
-    // Each of these holds one URL, a list of them, or a list of names with theirs.
+    // Each of these arguments holds a URL, a list of URLs, or a list of mappings from a name to a
+    // URL.
     let sources = ["source", "sources", "source_hash", "source_hashes"]
         .into_iter()
         .flat_map(|key| state.list(key));
@@ -242,11 +284,12 @@ fn foreign_arguments(function: &modules::State, state: &State) -> Vec<String> {
     let scheme = ["s3://", "swift://"]
         .into_iter()
         .find(|scheme| urls.iter().any(|url| url.starts_with(scheme)));
-    foreign.extend(scheme.map(|scheme| format!("a source in {scheme}")));
-    foreign
+    features.extend(scheme.map(|scheme| format!("a source in {scheme}")));
+    features
 }
 
-/// What a function gets of a low chunk.
+/// Converts a state's low chunk into the arguments for its function. Removes requisites and global
+/// arguments that the function does not take, and lets `saltenv` override `__env__`.
 pub(super) fn arguments_for(function: &modules::State, mut chunk: Map) -> Map {
     if let Some(environment @ Value::String(_)) = chunk.get("saltenv").cloned() {
         chunk.insert("__env__".into(), environment);

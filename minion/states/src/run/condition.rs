@@ -1,16 +1,21 @@
-//! The commands of `onlyif`, `unless` and `check_cmd`.
+//! Runs the shell commands of `onlyif`, `unless` and `check_cmd`.
 //!
-//! Starting a shell costs more than all the rest of a state, so the commonest forms are answered
-//! without one. That is done only where the answer is certain: plain words, absolute paths, no
-//! other user, directory or environment.
+//! Starting a shell takes longer than the rest of a typical state, so the most common commands are
+//! evaluated without one. This shortcut applies only if the result is certain. The command must
+//! consist of plain words and absolute paths, and must not run with another user, directory or
+//! environment.
 
 use saltern_modules::{self as modules, FunctionError, Host, HostMut, Invocation};
 use saltern_wire::Map;
 
-/// Largest file that is searched here instead of by `grep`, in bytes.
+/// The size of the largest file that is searched in this process instead of by `grep`, in bytes.
 const SEARCHED_BYTES_MAX: u64 = 1 << 20;
 
-/// Whether `line` succeeds; `None` if it could not be started, for want of its directory or user.
+/// Runs the shell command `line` of a state's condition and returns whether it succeeds. `options`
+/// are keyword arguments for `cmd.retcode`.
+///
+/// Returns `None` if the command cannot be started, for example because its working directory or
+/// user does not exist. Fails if `options` are invalid.
 pub(super) fn succeeds(
     host: &HostMut,
     secrets: &saltern_sls::secrets::Secrets,
@@ -23,6 +28,7 @@ pub(super) fn succeeds(
     {
         return Ok(Some(answer));
     }
+
     if options.get("cwd").and_then(|dir| dir.as_str()).is_some_and(|dir| !host.is_dir(dir)) {
         return Ok(None);
     }
@@ -30,14 +36,12 @@ pub(super) fn succeeds(
         options.entry("shell").or_insert(shell.into());
     }
 
-    match modules::call(
-        host,
-        &Invocation {
-            function: "cmd.retcode".into(),
-            arguments: vec![line.into()],
-            keywords: options,
-        },
-    ) {
+    let call = Invocation {
+        function: "cmd.retcode".into(),
+        arguments: vec![line.into()],
+        keywords: options,
+    };
+    match modules::call(host, &call) {
         Ok(returned) => Ok(Some(returned.value == 0)),
         Err(FunctionError::Failed(cause)) => {
             tracing::warn!(cause = secrets.mask(&cause), "the command of a condition did not run");
@@ -47,48 +51,62 @@ pub(super) fn succeeds(
     }
 }
 
+/// Evaluates a simple `test`, `[`, `which`, `command -v` or `grep -q` command without starting a
+/// shell. Returns whether the command would succeed, or `None` if a shell must run it.
 fn without_shell(host: &Host, line: &str) -> Option<bool> {
-    let plain = |text: &str, signs: &str| {
-        text.chars().all(|c| c.is_ascii_alphanumeric() || signs.contains(c))
+    let is_plain = |text: &str, allowed: &str| {
+        text.chars().all(|c| c.is_ascii_alphanumeric() || allowed.contains(c))
     };
+
+    // Rewrite `[ … ]` as `test …`.
     let line = line.trim();
     let line = line
         .strip_prefix("[ ")
         .and_then(|line| line.strip_suffix(" ]"))
         .map_or(line.into(), |inner| format!("test {inner}"));
 
-    let words = shlex::split(&line).filter(|_| plain(&line, " /._-+=:,@!'\""))?;
+    // Any other character could have a special meaning in the shell.
+    if !is_plain(&line, " /._-+=:,@!'\"") {
+        return None;
+    }
+    let words = shlex::split(&line)?;
     match words.iter().map(String::as_str).collect::<Vec<_>>()[..] {
-        ["test", question, path] => test(host, question, path),
-        ["test", "!", question, path] => test(host, question, path).map(|holds| !holds),
-        // A name that is no program may still be one of the shell's own.
+        ["test", operator, path] => test(host, operator, path),
+        ["test", "!", operator, path] => test(host, operator, path).map(|holds| !holds),
+        // Only a found program is a certain result. Any other name may be a shell built-in.
         ["which", name] | ["command", "-v", name] if !name.contains('/') => {
             host.which(name).map(|_| true)
         }
-        ["grep", "-q", wanted, path]
-            if wanted.starts_with(char::is_alphanumeric) && plain(wanted, " /_-=:,@") =>
+        ["grep", "-q", pattern, path]
+            if pattern.starts_with(char::is_alphanumeric) && is_plain(pattern, " /_-=:,@") =>
         {
-            let found = host.metadata(path).ok()?.filter(|_| path.starts_with('/'));
-            found.filter(|found| {
-                found.is_file() && (1..=SEARCHED_BYTES_MAX).contains(&found.len())
-            })?;
-            Some(host.read_text(path).ok()??.contains(wanted))
+            // The pattern is a literal string. Search only small, regular files.
+            let metadata = host.metadata(path).ok()??;
+            let is_searchable = path.starts_with('/')
+                && metadata.is_file()
+                && (1..=SEARCHED_BYTES_MAX).contains(&metadata.len());
+            if !is_searchable {
+                return None;
+            }
+            Some(host.read_text(path).ok()??.contains(pattern))
         }
         _ => None,
     }
 }
 
-fn test(host: &Host, question: &str, path: &str) -> Option<bool> {
+/// Evaluates the shell command `test OPERATOR PATH` for common file operators such as `-f`. Returns
+/// `None` for other operators, or if `path` is not a plain absolute path.
+fn test(host: &Host, operator: &str, path: &str) -> Option<bool> {
     if !path.starts_with('/') || path.ends_with(['/', '.']) || path.contains("..") {
         return None;
     }
 
-    let found = host.metadata(path).ok()?;
-    match question {
-        "-e" => Some(found.is_some()),
-        "-f" => Some(found.is_some_and(|found| found.is_file())),
-        "-d" => Some(found.is_some_and(|found| found.is_dir())),
-        "-s" => Some(found.is_some_and(|found| found.len() > 0)),
+    let metadata = host.metadata(path).ok()?;
+    match operator {
+        "-e" => Some(metadata.is_some()),
+        "-f" => Some(metadata.is_some_and(|metadata| metadata.is_file())),
+        "-d" => Some(metadata.is_some_and(|metadata| metadata.is_dir())),
+        "-s" => Some(metadata.is_some_and(|metadata| metadata.len() > 0)),
         "-L" | "-h" => Some(host.link(path).is_some()),
         _ => None,
     }

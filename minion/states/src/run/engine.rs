@@ -1,5 +1,5 @@
-//! What the state engine and the functions ask of each other: templates call functions, and
-//! functions render templates.
+//! Connects the state engine and the Salt functions, which depend on each other. Templates call
+//! functions, and functions render templates and read the state tree.
 
 use super::bridge::Bridged;
 use super::plan::RecordingTree;
@@ -30,94 +30,109 @@ use std::rc::{Rc, Weak};
 use std::sync::Arc;
 
 thread_local! {
-    /// The host of this thread's engine. minijinja wants all that templates hold to be `Send`,
-    /// which a host is not.
+    /// The host of this thread's engine. It is thread-local because minijinja requires everything
+    /// that templates hold to be `Send`, and a host is not.
     pub(super) static HOST: RefCell<Weak<HostMut>> = RefCell::default();
-    /// Its sources.
+    /// The run context of this thread's engine, which is thread-local for the same reason.
     pub(super) static SOURCES: RefCell<Weak<Sources>> = RefCell::default();
 }
 
-/// Where a call runs, and whom it can ask.
+/// The directories in which a call runs, and its connection to the masters.
 #[derive(Clone)]
 pub struct Site {
     /// The minion's data directory.
     pub data_dir: PathBuf,
-    /// The directory that stands for `/`.
+    /// The directory that states treat as `/`.
     pub root: PathBuf,
-    /// The way to agent and masters. Without one, files and pillar come from this host.
+    /// The connection to the agent and the masters. With `None`, files and pillar come from this
+    /// host.
     pub masters: Option<Arc<dyn Masters>>,
-    /// The revisions that the job names.
+    /// The revisions of the masters' files to which the job is pinned, if any.
     pub revisions: Option<Revisions>,
 }
 
 impl Site {
-    /// This machine, without masters.
+    /// Returns a location for a masterless run on this machine.
     pub fn local(data_dir: PathBuf) -> Self {
         Self { data_dir, root: "/".into(), masters: None, revisions: None }
     }
 }
 
-/// Serves one call, on the thread that made it. A thread has one engine at a time.
+/// The engine that runs one function call with access to the state tree and pillar. It stays on the
+/// thread that created it, and a thread can have only one engine at a time.
 pub struct Engine {
     pub(super) host: Rc<HostMut>,
     pub(super) sources: Rc<Sources>,
-    /// `sources`, as the functions see it.
+    /// The run context as the state tree that functions see, wrapped to record what they read.
     pub(super) tree: Rc<RecordingTree>,
     pub(super) data_dir: PathBuf,
 }
 
-/// Files, templates and pillar of one call.
+/// The state tree, pillar, options and template renderer of one call.
 pub(super) struct Sources {
     pub settings: StateSettings,
+    /// The local state tree, which is used if there are no masters' files.
     roots: Arc<Roots>,
+    /// The state of the bridge to stock Salt.
     pub bridged: Bridged,
-    /// The masters' files; `None` where those of this host are used.
+    /// The masters' files, or `None` if the call uses the local state tree.
     pub remote: Option<Arc<Remote>>,
-    /// What the mine has answered: one question gets one answer in a run.
+    /// The results of this run's `mine.get` calls, cached so that repeating a call gives the same
+    /// result.
     pub mined: RefCell<Vec<(Invocation, Result<Value, String>)>>,
     pub templates: Arc<Templates>,
-    /// The minion's options, with those of the call.
+    /// The minion's options, overridden by the options of the call.
     pub options: RefCell<Map>,
-    /// The pillar of the command line.
+    /// The pillar data given in the call's `pillar` argument.
     pub given_pillar: RefCell<Map>,
-    /// What a master has rendered for this call.
+    /// The pillar that a master has rendered for this call, once it has been fetched.
     pub received: RefCell<Option<Rc<saltern_wire::pillar::Pillar>>>,
     pub secrets: Arc<KnownSecrets>,
-    /// Made when it is first needed, with the pillar.
+    /// The renderer of the state tree. It is created on first use, which loads the pillar.
     pub renderer: RefCell<Option<Renderer>>,
-    /// Data that the current state function got as JSON and may hand back: JSON has lost keys that
-    /// are numbers.
+    /// The original values of data that the current state function received as JSON and may pass
+    /// back to a template or serializer. The JSON form has lost keys that are numbers.
     originals: RefCell<Vec<data::Value>>,
 }
 
-/// What templates see of this machine.
+/// The interface through which templates call functions on this machine.
 pub(super) struct Templates {
     pub context: Context,
     secrets: Arc<KnownSecrets>,
-    /// Without masters the mine is empty. With `--local` it is unknown, which is not the same.
+    /// Whether the minion has no master at all, so that its mine is empty. This is false for
+    /// `--local` on a minion with a master, whose mine is unknown instead of empty.
     masterless: bool,
     pub masters: Option<Arc<dyn Masters>>,
 }
 
-/// The commands that templates have run, which `test=True` names.
+/// The calls made by templates that may have changed the host. A run with `test=True` reports them.
 #[derive(Default)]
 pub(super) struct TemplateCommands(pub RefCell<Vec<String>>);
 
 impl Engine {
-    /// An engine for this machine, whose runs lock `data_dir`.
+    /// Creates a masterless engine for this machine. Its runs take their lock in `data_dir`.
     pub fn new(context: Context, settings: StateSettings, data_dir: PathBuf) -> Self {
         Self::at(context, settings, Site::local(data_dir))
     }
 
-    /// An engine for `site`.
-    pub fn at(context: Context, settings: StateSettings, site: Site) -> Self {
-        let Site { data_dir, root, masters, revisions } = site;
+    /// Creates an engine that runs at `location`, and makes it the current engine of this thread.
+    pub fn at(context: Context, settings: StateSettings, location: Site) -> Self {
+        let Site { data_dir, root, masters, revisions } = location;
         let root =
             settings.options.get("state_root").and_then(Value::as_str).map_or(root, PathBuf::from);
-        let remote = masters.clone().filter(|_| !settings.local);
-        let remote = remote.map(|masters| {
-            Arc::new(Remote::new(masters, revisions, &data_dir, settings.cache_bytes_max))
-        });
+
+        // Use the masters' files, unless there are no masters or the settings ask for local ones.
+        let remote = match &masters {
+            Some(masters) if !settings.local => Some(Arc::new(Remote::new(
+                masters.clone(),
+                revisions,
+                &data_dir,
+                settings.cache_bytes_max,
+            ))),
+            Some(_) | None => None,
+        };
+
+        // Build the default `opts` that templates see. The configuration overrides them below.
         let by_environment = |roots: &[(String, Vec<PathBuf>)]| -> Value {
             let paths =
                 |dirs: &[PathBuf]| dirs.iter().map(|dir| dir.to_string_lossy()).collect::<Value>();
@@ -125,16 +140,21 @@ impl Engine {
         };
 
         let defaults = json!({
-            "id": context.id, "file_client": if remote.is_some() { "remote" } else { "local" },
-            "test": false, "saltenv": null, "pillarenv": null,
+            "id": context.id,
+            "file_client": if remote.is_some() { "remote" } else { "local" },
+            "test": false,
+            "saltenv": null,
+            "pillarenv": null,
             "__cli": if context.job.is_some() { "salt-minion" } else { "salt-call" },
-            "file_roots": by_environment(&settings.file_roots), "pillar_roots": by_environment(&settings.pillar_roots),
-            "cachedir": data_dir.to_string_lossy(), "config_dir": "/etc/saltern",
+            "file_roots": by_environment(&settings.file_roots),
+            "pillar_roots": by_environment(&settings.pillar_roots),
+            "cachedir": data_dir.to_string_lossy(),
+            "config_dir": "/etc/saltern",
         });
 
         let options = defaults.as_object().into_iter().flatten().chain(&settings.options);
         let secrets = Arc::new(KnownSecrets::load(&data_dir));
-        let sources = Rc::new(Sources {
+        let run_context = Rc::new(Sources {
             remote,
             mined: RefCell::default(),
             bridged: Bridged::new(data_dir.clone()),
@@ -156,31 +176,39 @@ impl Engine {
             settings,
         });
 
-        let tree =
-            Rc::new(RecordingTree::new(sources.clone(), sources.remote.is_some(), &data_dir));
+        // Create the host, and register it for the templates that run on this thread.
+        let tree = Rc::new(RecordingTree::new(
+            run_context.clone(),
+            run_context.remote.is_some(),
+            &data_dir,
+        ));
         let host = Rc::new(HostMut::new(context, root, tree.clone()));
         HOST.set(Rc::downgrade(&host));
-        SOURCES.set(Rc::downgrade(&sources));
-        Self { host, sources, tree, data_dir }
+        SOURCES.set(Rc::downgrade(&run_context));
+        Self { host, sources: run_context, tree, data_dir }
     }
 
-    /// The renderer of the state tree. The first call renders the pillar.
+    /// Returns the renderer of the state tree. The first call loads the pillar.
+    ///
+    /// Fails if the pillar cannot be rendered or fetched.
     pub fn renderer(&self) -> Result<Renderer, FunctionError> {
         self.sources.renderer()
     }
 }
 
 impl Sources {
+    /// Returns the option `name`, or JSON null if it is not set.
     pub(super) fn option(&self, name: &str) -> Value {
         self.options.borrow().get(name).cloned().unwrap_or_default()
     }
 
-    /// The environment of what names none.
+    /// Returns the default environment of the call, which is the option `saltenv` or else `base`.
     pub(super) fn environment(&self) -> String {
         self.option("saltenv").as_str().unwrap_or(BASE).into()
     }
 
-    /// Notes the state whose function runs next.
+    /// Prepares for the function of `state` to run, by remembering the original values of its
+    /// `context`, `defaults` and `dataset` arguments.
     pub(super) fn begin(&self, state: &State) {
         let variables = ["context", "defaults"]
             .into_iter()
@@ -191,6 +219,8 @@ impl Sources {
         );
     }
 
+    /// Converts `json` back to template data. Uses the remembered original value if there is one,
+    /// because JSON loses keys that are numbers.
     fn original(&self, json: &Value) -> data::Value {
         let originals = self.originals.borrow();
         originals
@@ -200,6 +230,7 @@ impl Sources {
             .unwrap_or_else(|| from_json(json, true))
     }
 
+    /// Returns the state tree of this call, from either the masters or the local roots.
     pub(super) fn files(&self) -> Arc<dyn saltern_sls::Tree> {
         match &self.remote {
             Some(remote) => remote.clone(),
@@ -207,7 +238,7 @@ impl Sources {
         }
     }
 
-    /// Why the mine has left a question of this run unanswered.
+    /// Returns the error message of the first failed `mine.get` call in this run, if any.
     pub(super) fn mine_failure(&self) -> Option<String> {
         self.mined
             .borrow()
@@ -215,29 +246,36 @@ impl Sources {
             .find_map(|(_, answer)| Some(format!("mine.get: {}", answer.as_ref().err()?)))
     }
 
-    /// Has the agent run one of its functions; `None` if it is none, or there is no agent.
+    /// Runs `call` in the agent and returns its result. Results of `mine.get` are cached for the
+    /// run.
+    ///
+    /// Returns `None` if `call` is not an agent function, or if there is no agent.
     fn call_agent(&self, call: &Invocation) -> Option<Result<Value, String>> {
         let masters = self.templates.masters.as_ref()?;
         if catalog::runner_of(&call.function) != Some(Runner::Agent) {
             return None;
         }
 
-        let mut mined = self.mined.borrow_mut();
-        if let Some((_, answer)) = mined.iter().find(|(asked, _)| asked == call) {
-            return Some(answer.clone());
+        let mut cache = self.mined.borrow_mut();
+        if let Some((_, result)) = cache.iter().find(|(cached_call, _)| cached_call == call) {
+            return Some(result.clone());
         }
 
-        let answer = masters.call_agent(call.clone());
+        let result = masters.call_agent(call.clone());
         match call.function.as_str() {
-            "mine.get" => mined.push((call.clone(), answer.clone())),
-            // The run has changed the mine, and wants to see that.
-            changing if changing.starts_with("mine.") => mined.clear(),
+            "mine.get" => cache.push((call.clone(), result.clone())),
+            // The call may have changed the mine, and later reads must see that.
+            name if name.starts_with("mine.") => cache.clear(),
             _ => {}
         }
 
-        Some(answer)
+        Some(result)
     }
 
+    /// Returns the renderer of the state tree. On first use, this fetches the pillar from a master
+    /// or renders it locally.
+    ///
+    /// Fails if the pillar cannot be rendered or fetched.
     pub(super) fn renderer(&self) -> Result<Renderer, FunctionError> {
         if let Some(renderer) = &*self.renderer.borrow() {
             return Ok(renderer.clone());
@@ -251,29 +289,33 @@ impl Sources {
         ]
         .map(|map| from_json(&map.clone().into(), false));
         let minion = Minion { grains, pillar, options };
+
+        // With masters, the pillar is rendered by a master.
         if self.remote.is_some() {
             let renderer =
                 Renderer::new(files, self.templates.clone(), &self.with_received(minion)?);
             return Ok(self.renderer.borrow_mut().insert(renderer).clone());
         }
 
-        let of_pillar = Renderer::new(
+        // Without masters, render the pillar from the local pillar tree.
+        let pillar_renderer = Renderer::new(
             Arc::new(Roots::of_pillar(&self.settings)),
             self.templates.clone(),
             &minion,
         );
 
-        // A function that a pillar template calls may ask for the pillar, and must not begin to
-        // render it again.
-        self.renderer.replace(Some(of_pillar.clone()));
-        let pillar = pillar::render(&of_pillar, self.option("pillarenv").as_str());
+        // A function that a pillar template calls may read the pillar. Install the pillar's
+        // renderer meanwhile, so that such a call does not start to render it again.
+        self.renderer.replace(Some(pillar_renderer.clone()));
+        let pillar = pillar::render(&pillar_renderer, self.option("pillarenv").as_str());
         self.renderer.take();
         let pillar = pillar.map_err(|error| self.pillar_failure(error))?;
         let renderer = Renderer::new(files, self.templates.clone(), &Minion { pillar, ..minion });
         Ok(self.renderer.borrow_mut().insert(renderer).clone())
     }
 
-    /// The cause may quote a value, and the return of a job is kept and shown to others.
+    /// Converts a pillar rendering error into the call's error. In a job, the details are withheld,
+    /// because they may quote a pillar value and job returns are stored and shown to other users.
     fn pillar_failure(&self, mut error: saltern_sls::Error) -> FunctionError {
         if self.templates.context.job.is_some() && !error.place.file.is_empty() {
             error.message = "`salt-call pillar.ls` on the minion tells why".into();
@@ -281,7 +323,12 @@ impl Sources {
         FunctionError::Failed(format!("Pillar failed to render: {error}"))
     }
 
+    /// Runs a function that the renderer implements, such as `pillar.get` or `slsutil.serialize`,
+    /// and returns its result as JSON.
+    ///
+    /// Fails if the function fails or returns binary data.
     fn built_in(&self, call: &Invocation) -> Outcomes {
+        // Serialize the original data, so that numeric keys survive.
         if let ("slsutil.serialize", [Value::String(serializer), json]) =
             (call.function.as_str(), &call.arguments[..])
         {
@@ -349,6 +396,8 @@ impl modules::Tree for Sources {
             .and_then(|text| self.keep_secrets().map(|()| text))
     }
 
+    /// Runs the functions that need the run context, the agent or stock Salt. Returns `None` for
+    /// any other function, which the caller then runs itself.
     fn call(&self, call: &Invocation) -> Option<Outcomes> {
         if call.function == "mine.get" && self.templates.masterless {
             return Some(Ok(json!({}).into()));
@@ -373,7 +422,8 @@ impl modules::Tree for Sources {
         }
 
         match catalog::find(&call.function) {
-            // A run within a run is Salt's.
+            // Of the remaining built-in functions, only `saltutil.sync_*` is handled here. A nested
+            // `state.*` call goes to stock Salt, like a function that is not built in.
             Some(entry) if !catalog::is_in_state_module(entry.name) => {
                 entry.name.strip_prefix("saltutil.sync_").map(|kind| self.sync(kind))
             }
@@ -383,7 +433,7 @@ impl modules::Tree for Sources {
 }
 
 impl Templates {
-    /// Whether templates and states can call a function without the bridge.
+    /// Returns whether templates and states can call `function` without the bridge.
     pub(super) fn is_built_in(&self, function: &str) -> bool {
         if Renderer::has(function) {
             return true;
@@ -391,7 +441,7 @@ impl Templates {
 
         match catalog::runner_of(function) {
             Some(Runner::Module) => true,
-            // `mine.get` is also answered on a minion that has no master.
+            // `mine.get` also works on a minion that has no master.
             Some(Runner::Agent) => self.masters.is_some() || function == "mine.get",
             Some(Runner::Engine) => function.starts_with("saltutil.sync_") || function == "cp.push",
             None => false,
@@ -429,7 +479,7 @@ impl saltern_sls::Host for Templates {
             return Err(saltern_sls::Error::other("it is not run on trial"));
         }
 
-        // A dry run reports the calls of templates that may have changed the host.
+        // Record calls that may change the host, so that a dry run can report them.
         let may_change_host = catalog::find(&call.function)
             .is_none_or(|entry| entry.runner != Runner::Engine && !entry.has(Flag::ReadOnly));
         if may_change_host {
@@ -445,6 +495,7 @@ impl saltern_sls::Host for Templates {
                 .push(format!("{} {first}", call.function));
         }
 
+        // Save new secrets before the function can write them anywhere.
         self.secrets.keep_new().map_err(saltern_sls::Error::other)?;
 
         let returned = match Sources::call_own(&call) {
@@ -457,8 +508,8 @@ impl saltern_sls::Host for Templates {
     fn now(&self) -> Zoned {
         let micros = i64::try_from(self.context.clock.wall_unix_micros()).unwrap_or_default();
 
-        // `TimeZone::system` would first list the whole database of zones, which takes longer than
-        // a small run.
+        // Read `/etc/localtime` directly unless `TZ` is set. `TimeZone::system` first lists the
+        // whole time zone database, which takes longer than a small run.
         let local =
             std::fs::read("/etc/localtime").ok().filter(|_| std::env::var_os("TZ").is_none());
         let zone = local
@@ -486,6 +537,7 @@ impl saltern_sls::Host for Templates {
     }
 }
 
+/// Converts any error into a [`FunctionError::Failed`] with the same message.
 pub(super) fn failed(cause: impl ToString) -> FunctionError {
     FunctionError::Failed(cause.to_string())
 }
@@ -499,7 +551,7 @@ mod tests {
         for entry in catalog::all().filter(|entry| entry.runner == Runner::Engine) {
             let name = entry.name;
 
-            // `Engine::call` takes all of `state.*`. `Sources::call` handles a few functions
+            // `Engine::call` handles all of `state.*`. `RunContext::call` handles a few functions
             // itself, and passes the others to the renderer.
             let is_handled = catalog::is_in_state_module(name)
                 || name.starts_with("saltutil.sync_")

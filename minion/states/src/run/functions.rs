@@ -1,4 +1,5 @@
-//! The execution functions `state.*`, and `pillar.*` and `config.*` as operators call them.
+//! The execution functions `state.*`, and the entry point for direct calls of `pillar.*` and
+//! `config.*`.
 
 use super::engine::{Engine, failed};
 use super::lock::RunLock;
@@ -14,19 +15,21 @@ use saltern_wire::{Map, Value};
 use serde_json::json;
 use std::collections::BTreeSet;
 
-/// Salt's retcode of a tree that does not compile.
+/// Salt's return code for a state tree that does not compile.
 const RETCODE_COMPILE: i32 = 1;
 
-/// Salt's retcode of a pillar that does not render.
+/// Salt's return code for a pillar that does not render.
 const RETCODE_PILLAR: i32 = 5;
 
-/// What stands for a value of the pillar.
+/// The placeholder that replaces a hidden value, such as a pillar value.
 pub(super) const MASK: &str = "**********";
 
-/// Why no state ran.
+/// The reason why a `state.*` function ended before any state ran.
 enum StateRunError {
-    /// Salt returns these as a list of messages.
+    /// Error messages and a return code. As in Salt, the messages become the function's return
+    /// value.
     Messages(Vec<String>, i32),
+    /// An ordinary failure of the function, such as an invalid argument.
     Failure(FunctionError),
 }
 
@@ -48,21 +51,26 @@ impl From<ArgumentError> for StateRunError {
     }
 }
 
+/// Returns the error for a run that is rejected with `message` and Salt's return code for a compile
+/// error.
 fn refuse(message: impl ToString) -> StateRunError {
     StateRunError::Messages(vec![message.to_string()], RETCODE_COMPILE)
 }
 
 impl Engine {
-    /// Runs an execution function.
+    /// Runs an execution function with access to the state tree and pillar.
+    ///
+    /// Fails if the function is unknown, its arguments are invalid, or it fails. As in Salt, a
+    /// state tree that does not compile is reported in an `Ok` value with a non-zero return code.
     pub fn call(&self, call: &Invocation) -> Outcomes {
+        // Functions that the engine does not implement go to the modules.
         let entry = catalog::find(&call.function);
         let Some(entry) = entry.filter(|entry| entry.runner == Runner::Engine) else {
+            // Pass the minion's own `saltenv` as the default for a call that names none.
             let mut call = call.clone();
-            // The minion's own `saltenv` counts where the call names none.
-            let takes_saltenv = entry.is_some_and(|entry| entry.has_parameter("saltenv"));
-            call.keywords.extend(
-                takes_saltenv.then(|| ("__env__".into(), self.sources.environment().into())),
-            );
+            if entry.is_some_and(|entry| entry.has_parameter("saltenv")) {
+                call.keywords.insert("__env__".into(), self.sources.environment().into());
+            }
             return modules::call(&self.host, &call);
         };
 
@@ -81,6 +89,7 @@ impl Engine {
                 }
                 StateRunError::Failure(failure) => Err(failure),
             }),
+            // Functions such as `pillar.items` mask their values unless `unmask` is set.
             None => {
                 let mut returned = modules::call(&self.host, call)?;
                 if entry.has_parameter("unmask") && !args.flag("unmask", false)? {
@@ -91,6 +100,8 @@ impl Engine {
         }
     }
 
+    /// Copies the call's `saltenv`, `pillarenv`, `test`, `failhard` and `pillar` arguments into the
+    /// options of the run.
     fn take_options(&self, args: &Args) -> Result<(), ArgumentError> {
         let mut options = self.sources.options.borrow_mut();
         for name in ["saltenv", "pillarenv"] {
@@ -111,9 +122,11 @@ impl Engine {
         Ok(())
     }
 
+    /// Runs the function `state.<verb>`. Takes the run lock, renders and compiles the states, and
+    /// applies them. The `show_*` verbs return an intermediate result instead.
     fn state(&self, verb: &str, args: &Args) -> Result<Returned, StateRunError> {
-        // Only `apply` and `test` fall back on the top file: a grant of `state.sls` is none of a
-        // highstate.
+        // The `sls` verbs must not fall back on the top file as `apply` and `test` do. A permission
+        // for `state.sls` does not allow a highstate.
         for (name, needed) in [("mods", verb.contains("sls")), ("id_", verb == "sls_id")] {
             if needed && args.get(name).is_none() {
                 return Err(ArgumentError(format!("{name} is missing")).into());
@@ -124,12 +137,16 @@ impl Engine {
             self.sources.options.borrow_mut().insert("test".into(), true.into());
         }
 
+        // Take the run lock, unless the function only shows data or is `concurrent`.
         let exclusive = !verb.starts_with("show_") && !args.flag("concurrent", false)?;
         let queue = args.flag("queue", matches!(verb, "plan" | "apply_plan" | "deploy"))?;
-        let lock = exclusive
-            .then(|| RunLock::take(&self.data_dir, &self.host, verb, queue))
-            .transpose()
-            .map_err(refuse)?;
+        let lock = if exclusive {
+            Some(RunLock::take(&self.data_dir, &self.host, verb, queue).map_err(refuse)?)
+        } else {
+            None
+        };
+
+        // Load the pillar.
         let renderer = self.renderer().map_err(|failure| {
             StateRunError::Messages(vec![failure.to_string()], RETCODE_PILLAR)
         })?;
@@ -137,6 +154,7 @@ impl Engine {
             return Ok(by_environment(&self.wanted(&renderer, args)?).into());
         }
 
+        // Render the SLS into high data.
         let mut high = self.high(verb, &renderer, args)?;
         match args.get("exclude") {
             Some(Value::String(names)) => {
@@ -150,12 +168,13 @@ impl Engine {
             return Ok(to_json(&high.show()?).into());
         }
 
+        // Compile it into ordered low chunks. `state.sls_id` keeps only one ID.
         let mut low = high.compile()?;
         if let Some(id) = args.text("id_")? {
             low.retain_id(&id);
-            low.states()
-                .next()
-                .ok_or_else(|| refuse(format!("No matches for ID '{id}' found in these SLS")))?;
+            if low.states().next().is_none() {
+                return Err(refuse(format!("No matches for ID '{id}' found in these SLS")));
+            }
         }
 
         match verb {
@@ -169,16 +188,18 @@ impl Engine {
         }
     }
 
+    /// Builds the high data for `state.<verb>`. `single`, `high` and `template_str` take it from
+    /// their arguments. All other verbs render the named SLS or those of the top file.
     fn high(&self, verb: &str, renderer: &Renderer, args: &Args) -> Result<High, StateRunError> {
         let environment = self.sources.environment();
         let document = match verb {
             "single" => {
                 let arguments: Value =
                     args.keywords().iter().map(|(name, value)| json!({ name: value })).collect();
-                Document::of(from_json(
-                    &json!({ args.required_text("name")?: { args.required_text("fun")?: arguments } }),
-                    true,
-                ))
+                let declaration = json!({
+                    args.required_text("name")?: { args.required_text("fun")?: arguments }
+                });
+                Document::of(from_json(&declaration, true))
             }
             "high" => Document::of(from_json(args.get("data").unwrap_or_default(), true)),
             "template_str" => renderer.document(
@@ -198,10 +219,9 @@ impl Engine {
                     )));
                 }
 
-                wanted
-                    .iter()
-                    .try_for_each(|one| self.sources.load_python(&one.environment))
-                    .map_err(refuse)?;
+                for sls in &wanted {
+                    self.sources.load_python(&sls.environment).map_err(refuse)?;
+                }
                 return Ok(High::gather(renderer, &wanted)?);
             }
         };
@@ -209,30 +229,39 @@ impl Engine {
         Ok(High::of(renderer, &environment, &document)?)
     }
 
-    /// Environment and name of all SLS of the call, with those that only include others.
+    /// Returns the environment and name of every SLS that the call renders, including those that
+    /// only include others.
+    ///
+    /// Fails with the first rendering error.
     pub(super) fn reached(&self, args: &Args) -> Result<BTreeSet<(String, String)>, FunctionError> {
         let renderer = self.renderer()?;
         let wanted = self.wanted(&renderer, args).map_err(|refusal| match refusal {
             StateRunError::Messages(messages, _) => failed(messages.join("\n")),
             StateRunError::Failure(failure) => failure,
         })?;
-        wanted.iter().try_for_each(|one| self.sources.load_python(&one.environment))?;
+        for sls in &wanted {
+            self.sources.load_python(&sls.environment)?;
+        }
+
         let (reached, errors) = High::reached(&renderer, &wanted);
         errors.first().map_or(Ok(reached), |error| Err(failed(error)))
     }
 
-    /// The SLS that the call names, or else those of the top file.
+    /// Returns the SLS that the call names in `mods`. Without `mods`, returns those that the top
+    /// file and `master_tops` assign to this minion.
     fn wanted(&self, renderer: &Renderer, args: &Args) -> Result<Vec<Wanted>, StateRunError> {
         if args.get("mods").is_none() {
             let path = args.text("topfn")?.unwrap_or_else(|| TOP.into());
-            let only = self.sources.option("saltenv");
+            let saltenv = self.sources.option("saltenv");
             let mut wanted =
-                top::select(renderer, path.trim_start_matches("salt://"), only.as_str())?;
+                top::select(renderer, path.trim_start_matches("salt://"), saltenv.as_str())?;
 
-            // Those of `master_tops`.
+            // Add the SLS from `master_tops`, limited to `saltenv` if that is set.
             for (environment, names) in &self.sources.received_pillar().map_err(refuse)?.tops {
-                let names = names.iter().filter(|_| only.is_null() || only == *environment);
-                wanted.extend(names.map(|sls| Wanted {
+                if !saltenv.is_null() && saltenv != *environment {
+                    continue;
+                }
+                wanted.extend(names.iter().map(|sls| Wanted {
                     environment: environment.clone(),
                     sls: sls.clone(),
                     ..Wanted::default()
@@ -251,23 +280,28 @@ impl Engine {
     }
 }
 
+/// Groups SLS names by environment, in the format of `state.show_top`.
 fn by_environment(wanted: &[Wanted]) -> Value {
     let names = |environment: &str| {
-        distinct(wanted.iter().filter(|one| one.environment == environment).map(|one| &one.sls))
+        distinct(
+            wanted.iter().filter(|entry| entry.environment == environment).map(|entry| &entry.sls),
+        )
     };
     wanted
         .iter()
-        .map(|one| (one.environment.clone(), names(&one.environment)))
+        .map(|entry| (entry.environment.clone(), names(&entry.environment)))
         .collect::<Map>()
         .into()
 }
 
+/// Returns `names` as a JSON array without duplicates, in their original order.
 fn distinct<'a>(names: impl Iterator<Item = &'a String>) -> Value {
     let mut seen = BTreeSet::new();
     names.filter(|name| seen.insert(*name)).cloned().collect()
 }
 
-/// Hides every value but the empty ones, and keeps the keys.
+/// Replaces every value inside `value` with [`MASK`], recursively. Keys stay visible, and so do
+/// null, `false`, zero and empty strings.
 pub(super) fn mask(value: &mut Value) {
     match value {
         Value::Array(items) => items.iter_mut().for_each(mask),

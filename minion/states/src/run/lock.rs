@@ -1,8 +1,8 @@
-//! One run at a time: a lock on a file of the data directory, whose first line says who runs and
-//! how far the run has come.
+//! Ensures that only one state run is active at a time, with a lock on a file in the data
+//! directory. The file's first line describes the run and its progress.
 //!
-//! **Invariants.** The kernel frees the lock with its process, so a killed run blocks no later one.
-//! The line is for people: a disk that does not take it stops nothing.
+//! The kernel releases the lock when its process exits, so a killed run never blocks a later one.
+//! The progress line is only informational, and a failure to write it does not stop the run.
 
 use saltern_modules::{FunctionError, Host};
 use saltern_wire::JobId;
@@ -12,19 +12,25 @@ use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+/// The name of the lock file in the data directory.
 const FILE: &str = "states.lock";
 
-/// How long a run waits before it tries the lock again.
+/// The delay between attempts to take the lock.
 const PAUSE: Duration = Duration::from_millis(50);
 
+/// The exclusive lock that a state run holds on this minion. Dropping it releases the lock.
 pub(super) struct RunLock {
     file: File,
+    /// The description of the run, with its function, process ID and jid.
     who: String,
 }
 
 impl RunLock {
-    /// Takes the lock for `state.VERB`. If another run has it, waits with `queue` and fails
-    /// without.
+    /// Takes the run lock for the function `state.<verb>`. If another run holds it, waits if
+    /// `queue` is true. Queued jobs get the lock in the order of their jids.
+    ///
+    /// Fails if the lock is held and `queue` is false, if the lock file cannot be used, or if the
+    /// run is stopped while it waits.
     pub(super) fn take(
         data_dir: &Path,
         host: &Host,
@@ -32,29 +38,32 @@ impl RunLock {
         queue: bool,
     ) -> Result<Self, FunctionError> {
         let path = data_dir.join(FILE);
-        let unusable = |error: io::Error| {
+        let lock_error = |error: io::Error| {
             FunctionError::Failed(format!(
                 "{} cannot be locked: {error}; run as root, or set data_dir",
                 path.display()
             ))
         };
 
-        DirBuilder::new().recursive(true).mode(0o700).create(data_dir).map_err(unusable)?;
+        DirBuilder::new().recursive(true).mode(0o700).create(data_dir).map_err(lock_error)?;
         let file = File::options()
             .write(true)
             .create(true)
             .truncate(false)
             .mode(0o600)
             .open(&path)
-            .map_err(unusable)?;
+            .map_err(lock_error)?;
 
-        // A disk that takes no ticket stops no run.
-        let ticket =
-            host.context.job.filter(|_| queue).and_then(|jid| Ticket::draw(data_dir, jid).ok());
+        // A job that queues takes a ticket, and tries the lock only when its ticket is the first.
+        // If the ticket cannot be written, the job continues without one.
+        let ticket = match host.context.job {
+            Some(jid) if queue => Ticket::draw(data_dir, jid).ok(),
+            Some(_) | None => None,
+        };
         while !ticket.as_ref().is_none_or(Ticket::is_first)
-            || !is_granted(file.try_lock()).map_err(unusable)?
+            || !is_granted(file.try_lock()).map_err(lock_error)?
         {
-            match Self::holder(data_dir).map_err(unusable)? {
+            match Self::holder(data_dir).map_err(lock_error)? {
                 Some(holder) if !queue => {
                     return Err(FunctionError::Failed(format!(
                         "{holder}; pass queue=True to wait for it"
@@ -77,7 +86,8 @@ impl RunLock {
         Ok(lock)
     }
 
-    /// What the run that holds the lock has told last; `None` if there is no run.
+    /// Returns the description and latest progress of the run that holds the lock, or `None` if no
+    /// run is active.
     pub(super) fn holder(data_dir: &Path) -> io::Result<Option<String>> {
         let file = match File::open(data_dir.join(FILE)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -96,20 +106,23 @@ impl RunLock {
         ))
     }
 
+    /// Writes the run's `progress` to the first line of the lock file. Write errors are ignored.
     pub(super) fn tell(&self, progress: &str) {
         let _ = self.file.write_all_at(format!("{}, at {progress}\n", self.who).as_bytes(), 0);
     }
 }
 
-/// A job's place among those that wait. They run in the order of their jids, so that the newest
-/// revision is applied last.
+/// A job's position in the queue for the run lock, stored as a file named by its jid. Jobs run in
+/// the order of their jids, so that the newest revision is applied last.
 struct Ticket {
     path: PathBuf,
-    /// Locked while the job waits: the ticket of a killed job does not count.
+    /// The ticket file, locked while the job waits. The ticket of a killed job is unlocked, and so
+    /// is ignored.
     _file: File,
 }
 
 impl Ticket {
+    /// Adds the job `jid` to the queue by creating and locking its ticket file.
     fn draw(data_dir: &Path, jid: JobId) -> io::Result<Self> {
         let dir = data_dir.join("states.queue");
         std::fs::create_dir_all(&dir)?;
@@ -119,6 +132,7 @@ impl Ticket {
         Ok(Self { path, _file: file })
     }
 
+    /// Returns whether no job with an earlier jid is still waiting.
     fn is_first(&self) -> bool {
         let tickets =
             self.path.parent().into_iter().flat_map(std::fs::read_dir).flatten().flatten();
@@ -136,14 +150,18 @@ impl Drop for Ticket {
     }
 }
 
-/// The state that the job `jid` has come to, if it holds the lock. The state's id is left out: a
-/// template may have put a secret there.
+/// Returns the progress of the job `jid`, such as `state 3 of 9: file.managed`. Returns `None` if
+/// that job does not hold the run lock.
+///
+/// The state's ID is left out, because a template may have put a secret into it.
 pub fn progress(data_dir: &Path, jid: JobId) -> Option<String> {
     let holder = RunLock::holder(data_dir).ok()??;
     let (_, progress) = holder.split_once(&format!(" with jid {jid}, at "))?;
     progress.split(" '").next().map(Into::into)
 }
 
+/// Converts the result of a lock attempt into whether the lock was acquired. Fails only on a real
+/// I/O error.
 fn is_granted(attempt: Result<(), TryLockError>) -> io::Result<bool> {
     match attempt {
         Ok(()) => Ok(true),
@@ -164,6 +182,8 @@ mod tests {
         };
         let later = draw(3);
         let earlier = draw(2);
+
+        // This ticket is not locked, like that of a killed job.
         File::create(later.path.with_file_name("20260101000000000001")).unwrap();
         assert!(earlier.is_first() && !later.is_first());
 

@@ -1,4 +1,5 @@
-//! State runs on this host: the engine (`saltern_sls`) joined to the functions (`saltern_modules`).
+//! Runs states on this host, by connecting the state engine (`saltern_sls`) to the state and
+//! execution functions (`saltern_modules`).
 //!
 //! ```text
 //!   state.apply ── lock ── pillar ── top ── render ── compile ── check ── apply ──▶ Salt's return
@@ -6,12 +7,12 @@
 //!                                                     refuses what is not built in
 //! ```
 //!
-//! **Invariants.** Pillar and all SLS are rendered and checked before the first state runs. One run
-//! holds the host at a time. As a job, a run is its supervisor's process: the agent may restart
-//! under it, and keeps none of its memory.
+//! The pillar and all SLS are rendered and validated before the first state runs. Only one run at a
+//! time holds the host's lock. When a run is a job, it executes in the job's supervisor process.
+//! The agent can therefore restart during the run, and retains none of the run's memory.
 //!
-//! **Caveats.** A run that is killed is not taken up again: the next one starts over
-//! and finds done what was done.
+//! A killed run is not resumed. The next run starts from the beginning, and finds that the
+//! completed states need no change.
 
 mod aggregate;
 mod apply;
@@ -43,16 +44,19 @@ use saltern_wire::cast;
 use saltern_wire::catalog::{self, Runner};
 use saltern_wire::job::Outcome;
 
-/// Stack of the engine's thread, in bytes: macros and includes recurse. Only what is used is backed
-/// by memory.
+/// The stack size of the state engine's thread, in bytes. It is large because Jinja macros and
+/// includes recurse. Only the part in use is backed by memory.
 pub const STACK_BYTES: usize = 64 << 20;
 
-/// Runs any call to its end, with files and pillar at hand for the functions that may want them.
-/// Dropping the future stops it.
+/// Runs a call of any function on this minion and returns its outcome, with secrets masked.
+///
+/// A function that may need the state tree or pillar runs on a separate thread with the state
+/// engine. Dropping the future stops the call. Errors, including a rejection by shadow mode, are
+/// reported in the outcome.
 pub async fn run(
     context: Context,
     settings: StateSettings,
-    site: Site,
+    location: Site,
     call: Invocation,
 ) -> Outcome {
     if let Some(reason) = policy::shadow_refusal(&settings.salt, &call) {
@@ -62,36 +66,37 @@ pub async fn run(
     let needs_engine = match catalog::runner_of(&call.function) {
         Some(Runner::Engine) => true,
         Some(Runner::Module) => modules::takes_host(&call.function),
-        Some(Runner::Agent) => site.masters.is_some(),
+        Some(Runner::Agent) => location.masters.is_some(),
         None => policy::is_bridged(&settings.salt, &call.function),
     };
 
     if !needs_engine {
         let outcome = modules::run(context, call).await;
-        return KnownSecrets::load(&site.data_dir).masked(outcome);
+        return KnownSecrets::load(&location.data_dir).masked(outcome);
     }
 
     let clock = context.clock.clone();
     let function = call.function.clone();
-    let began = clock.monotonic();
+    let started = clock.monotonic();
 
-    // The stopper stays in the channel, so it is dropped with this future.
-    let (keep, _kept) = tokio::sync::mpsc::unbounded_channel();
+    // Dropping a host's stopper stops its run. The engine's thread puts each stopper into this
+    // channel, which is never read, so the stoppers are dropped with this future.
+    let (stopper_sender, _stoppers) = tokio::sync::mpsc::unbounded_channel();
     let work = move || {
-        let engine = Engine::with_tree_grains(context, settings, site, &call, |stopper| {
-            drop(keep.send(stopper))
+        let engine = Engine::with_tree_grains(context, settings, location, &call, |stopper| {
+            drop(stopper_sender.send(stopper))
         })?;
         engine.sources.without_secrets(engine.call(&call))
     };
 
-    // The runtime waits for its blocking tasks, so a stopped run finishes the file that it is
-    // writing.
+    // Join the thread in a blocking task. The runtime waits for such tasks at shutdown, so a
+    // stopped run can finish the file that it is writing.
     let thread = std::thread::Builder::new().name("states".into()).stack_size(STACK_BYTES);
     let result =
         tokio::task::spawn_blocking(|| thread.spawn(work).ok()?.join().ok()).await.ok().flatten();
     let result = result.unwrap_or_else(|| {
         Err(FunctionError::Failed(format!("{function} did not finish: see the minion's log")))
     });
-    let took = clock.monotonic().saturating_sub(began);
-    modules::outcome(&function, result, cast::millis(took))
+    let elapsed = clock.monotonic().saturating_sub(started);
+    modules::outcome(&function, result, cast::millis(elapsed))
 }

@@ -1,5 +1,5 @@
-//! Which files of the masters one state needs, as far as its arguments say. Only directories are
-//! fetched to find that out.
+//! Determines from a state's arguments which of the masters' files the state needs. Only directory
+//! listings are fetched for this.
 
 use super::check::arguments_for;
 use crate::files::Remote;
@@ -11,7 +11,8 @@ use saltern_wire::catalog::ANYTHING;
 use saltern_wire::{Map, Value};
 use std::io;
 
-/// With one of these a state may never act, so what it lacks fails that state alone.
+/// The arguments that can prevent a state from running. If a state with one of them lacks a file,
+/// only that state fails, and the run is not rejected.
 const CONDITIONS: [&str; 8] = [
     "onlyif",
     "unless",
@@ -23,38 +24,47 @@ const CONDITIONS: [&str; 8] = [
     "prereq",
 ];
 
-/// Parameters of built-in functions whose files all have to be there.
+/// The parameters of built-in state functions that name files, all of which must exist.
 const FILE_PARAMETERS: [&str; 6] =
     ["sources", "signature", "key_url", "debconf", "identity", "load"];
 
-/// The same where the source is checked against a hash.
+/// The parameters that name checksum files. These files must exist only if the state verifies its
+/// source against a hash.
 const HASH_PARAMETERS: [&str; 3] = ["source_hash", "source_hashes", "source_hash_sig"];
 
-/// A file of the tree.
+/// The location of a file in the state tree.
 pub(super) struct TreeFile {
     pub environment: String,
     pub path: String,
 }
 
+/// The files that one state needs from the masters' state tree, as far as its arguments show.
 pub(super) struct Needs<'a> {
     pub state: &'a State,
-    /// Its arguments, with the chosen source in place of a list of alternatives.
+    /// The state's arguments, in which a list of alternative sources is replaced by the chosen one.
     pub args: Args,
-    /// The files that it reads if it runs.
+    /// The files that the state reads if it runs.
     pub files: Vec<TreeFile>,
-    /// The other files that its arguments name, such as those of `module.run`. They need not exist.
+    /// The other files that the state's arguments mention, such as those in `module.run`. They need
+    /// not exist.
     pub mentioned: Vec<TreeFile>,
-    /// A message for each file that it reads and the tree lacks.
+    /// An error message for each file that the state reads and that the tree lacks.
     pub missing: Vec<String>,
-    /// Whether an argument gets its value only when the state runs.
+    /// Whether an argument is a slot, which gets its value only when the state runs.
     pub has_slot: bool,
     remote: &'a Remote,
+    /// The built-in state function, or `None` if the state is not built in.
     function: Option<&'static modules::State>,
 }
 
 impl<'a> Needs<'a> {
+    /// Determines the files that `state` needs from the masters.
+    ///
+    /// Fails if a directory listing cannot be fetched.
     pub(super) fn of(host: &Host, remote: &'a Remote, state: &'a State) -> io::Result<Self> {
         let function = find_state(&state.full_function());
+
+        // Bind the arguments to the function's signature, or else accept them as they are.
         let mut chunk = json_chunk(state);
         let args = match function
             .and_then(|function| function.bind(&arguments_for(function, chunk.clone())).ok())
@@ -66,6 +76,8 @@ impl<'a> Needs<'a> {
         let has_slot = texts_in(chunk.values()).iter().any(|text| text.starts_with("__slot__:"));
         let (files, mentioned, missing) = Default::default();
         let mut needs = Self { state, args, files, mentioned, missing, has_slot, remote, function };
+
+        // Find the required files. Alternative sources that were not chosen are not even mentioned.
         let is_source_in_tree = needs.choose_source(host)?;
         needs.require_others(is_source_in_tree)?;
         if is_source_in_tree {
@@ -77,12 +89,14 @@ impl<'a> Needs<'a> {
         Ok(needs)
     }
 
-    /// Whether the state may never read its files.
+    /// Returns whether the state may finish without reading its files, because of a condition or an
+    /// argument such as `creates`.
     pub(super) fn is_conditional(&self) -> bool {
         self.has_condition() || !self.guarding_paths().is_empty()
     }
 
-    /// Whether it reads them on the host as that is now.
+    /// Returns whether the state is certain to read its files, given the current contents of the
+    /// host.
     pub(super) fn is_due(&self, host: &Host) -> bool {
         let paths = self.guarding_paths();
         !self.has_condition()
@@ -90,10 +104,13 @@ impl<'a> Needs<'a> {
                 || paths.iter().any(|path| matches!(host.file_type(path), Ok(None))))
     }
 
+    /// Returns whether the state renders its source as a template.
     pub(super) fn has_template(&self) -> bool {
         self.args.filled("template").is_some() || self.joins_sources()
     }
 
+    /// Returns whether a condition, a requisite, `create: False` or `cmd.wait_script` can prevent
+    /// the state from reading its files.
     fn has_condition(&self) -> bool {
         CONDITIONS
             .iter()
@@ -102,20 +119,28 @@ impl<'a> Needs<'a> {
             || self.state.function == "wait_script"
     }
 
-    /// The state reads nothing if all of these exist.
+    /// Returns the paths that make the state skip its files if they all exist. They come from
+    /// `creates`, `if_missing` and `replace: False`.
     fn guarding_paths(&self) -> Vec<String> {
         let named = [self.state.list("creates"), self.state.list("if_missing")].concat();
-        let kept =
+        let unreplaced_target =
             matches!(self.args.flag("replace", true), Ok(false)).then(|| self.state.name.clone());
-        named.iter().filter_map(|path| path.as_str().map(String::from)).chain(kept).collect()
+        named
+            .iter()
+            .filter_map(|path| path.as_str().map(String::from))
+            .chain(unreplaced_target)
+            .collect()
     }
 
     pub(super) fn is_recurse(&self) -> bool {
         self.function.is_some_and(|function| function.name == "file.recurse")
     }
 
-    /// Takes the first `source` that exists. False if there is none, or the state may take one from
-    /// outside the tree.
+    /// Chooses the first alternative in `source` that exists in the state tree, and records its
+    /// files as required. If no alternative exists, records the source as missing.
+    ///
+    /// Returns whether a source was chosen. Returns `false` without recording anything if an
+    /// earlier alternative is outside the tree, because the state may use that one.
     fn choose_source(&mut self, host: &Host) -> io::Result<bool> {
         let urls = self.alternatives();
         for url in &urls {
@@ -125,7 +150,7 @@ impl<'a> Needs<'a> {
             }
 
             if self.is_recurse() {
-                // The state itself tells what is wrong with its patterns.
+                // Ignore invalid patterns here, because the state reports them when it runs.
                 let managed = trial::managed_files(host, &self.args).into_iter().flatten();
                 self.files = managed
                     .filter_map(|args| self.in_tree(args.get("source")?.as_str()?))
@@ -145,29 +170,33 @@ impl<'a> Needs<'a> {
         Ok(false)
     }
 
-    /// The sources of which the state takes one.
+    /// Returns the URLs in `source` from which the state picks one. The list is empty if the state
+    /// has no such parameter or reads all its sources.
     fn alternatives(&self) -> Vec<String> {
         if self.joins_sources() || self.function.is_some_and(|function| !function.takes("source")) {
             return Vec::new();
         }
         if self.state.module == "cmd" && self.args.get("source").is_none() {
-            // The name of a script is its source, and arguments may follow.
+            // Without `source`, a script's URL is the first word of the state's name.
             return self.state.name.split(' ').take(1).map(String::from).collect();
         }
 
-        // An item may map a source to its hash.
+        // A list item is either a URL or a mapping from a URL to its hash.
         let url = |item: &Value| {
             item.as_str().map(String::from).or_else(|| item.as_object()?.keys().next().cloned())
         };
         self.args.list("source").iter().filter_map(url).collect()
     }
 
-    /// Whether it reads every item of `source`, as `file.append` does.
+    /// Returns whether the state reads every item of `source`, as `file.append` does.
     fn joins_sources(&self) -> bool {
         self.takes("source") && self.takes("sources")
     }
 
+    /// Records the files named by parameters other than the chosen `source`, such as signatures and
+    /// checksum files, as either required or missing.
     fn require_others(&mut self, is_source_in_tree: bool) -> io::Result<()> {
+        // Checksum files are read only for downloads and archives, and not with `skip_verify`.
         let sources =
             texts_in(["source", "sources"].into_iter().filter_map(|name| self.args.get(name)));
         let downloads = !is_source_in_tree
@@ -193,11 +222,14 @@ impl<'a> Needs<'a> {
         Ok(())
     }
 
+    /// Returns whether the state's function is built in and has a parameter named `parameter`.
     fn takes(&self, parameter: &str) -> bool {
         self.function.is_some_and(|function| function.takes(parameter))
     }
 
-    /// A function that is not built in may want a file or a directory.
+    /// Returns whether the state tree has `file` with the type that the state needs. `file.recurse`
+    /// needs a directory and other built-in functions need a file. A function that is not built in
+    /// may use either.
     fn exists(&self, file: &TreeFile) -> io::Result<bool> {
         let Some(revision) = self.remote.revision(&file.environment)? else { return Ok(false) };
         let entry = revision.entry(&file.path)?;
@@ -206,6 +238,7 @@ impl<'a> Needs<'a> {
         }))
     }
 
+    /// Parses a `salt://` URL into its environment and path. Returns `None` for any other text.
     fn in_tree(&self, url: &str) -> Option<TreeFile> {
         let source = url.starts_with("salt://").then(|| Source::parse(url, self.args.saltenv()))?;
         let Ok(Source::Tree { saltenv, path }) = source else { return None };
@@ -213,6 +246,7 @@ impl<'a> Needs<'a> {
     }
 }
 
+/// Converts the low chunk of `state` to a JSON object.
 pub(super) fn json_chunk(state: &State) -> Map {
     state.chunk.iter().map(|(key, value)| (key.clone(), to_json(value))).collect()
 }
@@ -221,21 +255,21 @@ fn not_found(url: &str, file: &TreeFile) -> String {
     format!("Source file {url} not found in saltenv '{}'", file.environment)
 }
 
-/// All texts and keys in `values`, at any depth.
+/// Returns all strings and object keys in `values`, at any depth.
 fn texts_in<'v>(values: impl Iterator<Item = &'v Value>) -> Vec<&'v str> {
-    let mut texts = Vec::new();
-    let mut open = Vec::from_iter(values);
-    while let Some(value) = open.pop() {
+    let mut strings = Vec::new();
+    let mut stack = Vec::from_iter(values);
+    while let Some(value) = stack.pop() {
         match value {
-            Value::String(text) => texts.push(text.as_str()),
-            Value::Array(items) => open.extend(items),
+            Value::String(text) => strings.push(text.as_str()),
+            Value::Array(items) => stack.extend(items),
             Value::Object(map) => {
-                texts.extend(map.keys().map(String::as_str));
-                open.extend(map.values());
+                strings.extend(map.keys().map(String::as_str));
+                stack.extend(map.values());
             }
             Value::Null | Value::Bool(_) | Value::Number(_) => {}
         }
     }
 
-    texts
+    strings
 }

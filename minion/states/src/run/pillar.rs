@@ -1,8 +1,8 @@
-//! The pillar of a run, from a master.
+//! Fetches the pillar of a run from a master.
 //!
-//! **Invariants.** It is fetched once, whole, before the first state, and lives in the memory of
-//! the run alone. So neither a failover nor a restart of the agent changes it; only a state that
-//! asks for `reload_pillar` does.
+//! The complete pillar is fetched once, before the first state, and exists only in the run's
+//! memory. Neither a failover nor a restart of the agent can therefore change it. It is fetched
+//! again only after a state with `reload_pillar`.
 
 use super::engine::{Sources, failed};
 use crate::masters::Masters;
@@ -16,14 +16,19 @@ use saltern_wire::session::{Answer, Call};
 use saltern_wire::{Map, decode};
 use std::rc::Rc;
 
-/// How often a transfer begins: another master may render another pillar in the middle of it.
+/// The maximum number of attempts to transfer the pillar. After a failover during a transfer, the
+/// new master may have rendered a different pillar.
 const ATTEMPTS: usize = 8;
 
-/// How often a master may answer that it is still rendering, which it does every 3 s: ten minutes.
+/// The maximum number of "still rendering" responses to accept from a master. A master sends one
+/// every 3 s, so this is ten minutes.
 const PENDING_MAX: usize = 200;
 
 impl Sources {
-    /// What the masters have for this minion; nothing where the roots of this host are used.
+    /// Returns the pillar that a master has rendered for this minion, fetching it on first use and
+    /// recording its secrets. Returns an empty pillar if the run uses local roots.
+    ///
+    /// Fails if the pillar cannot be rendered or fetched, or its secrets cannot be saved.
     pub(super) fn received_pillar(&self) -> Result<Rc<Pillar>, FunctionError> {
         let Some(remote) = &self.remote else { return Ok(Rc::default()) };
         if let Some(received) = &*self.received.borrow() {
@@ -48,13 +53,16 @@ impl Sources {
         Ok(Rc::clone(self.received.borrow_mut().insert(Rc::new(pillar))))
     }
 
-    /// Call it between a template and whatever uses its result: other jobs and the mine go by the
-    /// data directory.
+    /// Saves any new secrets to the data directory.
+    ///
+    /// Call this after rendering a template and before using its result. Other jobs and the mine
+    /// mask only the secrets that are saved there.
     pub(super) fn keep_secrets(&self) -> Result<(), FunctionError> {
         self.secrets.keep_new().map_err(failed)
     }
 
-    /// `minion`, which has the pillar of the command line, with its labels and its whole pillar.
+    /// Completes the template data in `minion` with the pillar and labels from a master. The pillar
+    /// already in `minion` comes from the call's arguments, and is merged on top.
     pub(super) fn with_received(&self, minion: Minion) -> Result<Minion, FunctionError> {
         let received = self.received_pillar()?;
         let mut grains: Map =
@@ -68,11 +76,14 @@ impl Sources {
         Ok(Minion { grains: from_json(&grains.into(), false), pillar, ..minion })
     }
 
-    /// The result of a call as it may leave this host. What the call made of secrets stays hidden
-    /// in later ones too.
+    /// Masks all known secrets in the result of a call, so that it may leave this host. Also saves
+    /// the strings that the call derived from secrets, so that later calls mask them too.
     pub(super) fn without_secrets(&self, mut result: Outcomes) -> Outcomes {
         if let Err(error) = self.secrets.keep() {
-            tracing::warn!(%error, "what this run made of secrets will not be masked in later jobs");
+            tracing::warn!(
+                %error,
+                "what this run made of secrets will not be masked in later jobs"
+            );
         }
 
         match &mut result {
@@ -84,13 +95,14 @@ impl Sources {
         result
     }
 
-    /// Has the pillar rendered anew when it is next needed.
+    /// Discards the pillar, so that it is rendered again when it is next needed.
     pub(super) fn forget_pillar(&self) {
         self.received.take();
         self.renderer.take();
     }
 }
 
+/// Fetches and decodes the pillar from a master, starting again if it changes during the transfer.
 fn fetch(masters: &dyn Masters, request: &PillarRequest) -> Result<Pillar, String> {
     for _ in 0..ATTEMPTS {
         if let Some(bytes) = transfer(masters, request)? {
@@ -100,7 +112,8 @@ fn fetch(masters: &dyn Masters, request: &PillarRequest) -> Result<Pillar, Strin
     Err("it changed each time that it was being fetched".into())
 }
 
-/// All parts; `None` if they are not those of one rendering.
+/// Downloads the encoded pillar part by part. Returns `None` if the parts do not match the digest,
+/// which means that they come from different renderings, or if they exceed the size limit.
 fn transfer(masters: &dyn Masters, request: &PillarRequest) -> Result<Option<Vec<u8>>, String> {
     let mut bytes = Vec::new();
     while bytes.len() < PILLAR_BYTES_MAX {
@@ -113,6 +126,7 @@ fn transfer(masters: &dyn Masters, request: &PillarRequest) -> Result<Option<Vec
     Ok(None)
 }
 
+/// Requests one part of the pillar, repeating the request while the master is still rendering.
 fn part(masters: &dyn Masters, request: &PillarRequest) -> Result<PillarPart, String> {
     for _ in 0..PENDING_MAX {
         let Answer::Pillar(part) = masters.ask(Call::Pillar(request.clone()))? else {

@@ -1,11 +1,13 @@
-//! Brings what a run needs of the masters before its first state, or refuses the run (P16).
+//! Fetches everything that a run needs from the masters before its first state, or else rejects the
+//! run (P16).
 //!
-//! The files that states read are fetched. Their content is made once on trial, which fetches the
-//! imports of templates, and asks pillar and mine. A trial ends where its template asks the host:
-//! an earlier state may still change the answer.
+//! First the files that states read are fetched. Then each state's content is generated once in a
+//! trial rendering. This fetches the imports of templates, and reads the pillar and the mine. A
+//! trial stops when its template queries the host, because an earlier state may still change the
+//! result.
 //!
-//! **Caveat.** What a template needs behind that point is fetched when its state runs, from the
-//! same revision. So is a large file of a state that may never read it.
+//! Anything that a template needs after that point is fetched when its state runs, from the same
+//! revision. The same holds for a large file that its state may never read.
 
 use super::check::arguments_for;
 use super::engine::Engine;
@@ -21,22 +23,25 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::io;
 
-/// Largest file that is fetched although no state may read it, in bytes. An installer behind
-/// `creates` is larger.
+/// The size of the largest file that is prefetched even if no state is certain to read it, in
+/// bytes. The limit is meant to exclude an installer that is guarded by `creates`.
 const SPECULATIVE_BYTES_MAX: u64 = 1 << 20;
 
-/// Whether a template is being rendered on trial.
+/// The status of a trial rendering, which renders a template before the run to fetch what it needs.
 #[derive(Clone, Copy, Default, PartialEq)]
 pub(super) enum Trial {
+    /// No trial is in progress, so templates may call any function.
     #[default]
     Off,
+    /// A trial is in progress.
     On,
-    /// The template has asked the host.
+    /// The trial was aborted, because the template called a function that depends on the host.
     Ended,
 }
 
 impl Trial {
-    /// Whether a template may call `function` now.
+    /// Returns whether a template may call `function` now. During a trial rendering, only constant
+    /// functions and `mine.get` are allowed, and any other function aborts the trial.
     pub(super) fn admits(trial: &Cell<Self>, function: &str) -> bool {
         let is_constant = catalog::has(function, Flag::Constant);
         if trial.get() == Self::On && function != "mine.get" && !is_constant {
@@ -47,53 +52,70 @@ impl Trial {
 }
 
 impl Engine {
+    /// Fetches the files that the states in `low` need from the masters, and renders their
+    /// templates once as a trial. Does nothing if the run uses local files.
+    ///
+    /// Fails if something cannot be fetched, or if a state is certain to fail because a file is
+    /// missing or its content cannot be generated.
     pub(super) fn prefetch(&self, low: &Low, renderer: &Renderer) -> Result<(), Vec<Error>> {
         let Some(remote) = &self.sources.remote else { return Ok(()) };
-        let unplaced = |error: io::Error| vec![Place::default().refuse(error.to_string())];
-        let all = low.states().map(|state| Needs::of(&self.host, remote, state));
-        let all = all.collect::<io::Result<Vec<_>>>().map_err(unplaced)?;
-        fetch(&self.host, remote, &all).map_err(unplaced)?;
+        let without_location = |error: io::Error| vec![Place::default().refuse(error.to_string())];
+        let required = low.states().map(|state| Needs::of(&self.host, remote, state));
+        let required = required.collect::<io::Result<Vec<_>>>().map_err(without_location)?;
+        fetch(&self.host, remote, &required).map_err(without_location)?;
 
-        // Templates may change the pillar, which a trial must not.
-        let of_run = self.sources.renderer.replace(Some(renderer.fork()));
-        let errors = self.try_states(remote, &all);
-        self.sources.renderer.replace(of_run);
+        // Templates can modify the pillar, so the trial uses its own copy of the renderer.
+        let run_renderer = self.sources.renderer.replace(Some(renderer.fork()));
+        let errors = self.try_states(remote, &required);
+        self.sources.renderer.replace(run_renderer);
         if errors.is_empty() { Ok(()) } else { Err(errors) }
     }
 
-    /// What is bound to fail for want of something from the masters.
-    fn try_states(&self, remote: &Remote, all: &[Needs<'_>]) -> Vec<Error> {
+    /// Generates the content of each state as a trial, and returns an error for each state that is
+    /// certain to fail.
+    ///
+    /// If a file transfer or a mine request fails, returns only that error.
+    fn try_states(&self, remote: &Remote, required: &[Needs<'_>]) -> Vec<Error> {
         let mut errors = Vec::new();
-        let mut pillar_holds = true;
-        let mut inputs_hold = true;
-        for needs in all {
-            let refuse = |cause: String| {
-                needs.state.place.refuse(format!("state '{}': {cause}", needs.state.id))
+        let mut pillar_unchanged = true;
+        let mut inputs_unchanged = true;
+        for needs in required {
+            let refuse = |reason: String| {
+                needs.state.place.refuse(format!("state '{}': {reason}", needs.state.id))
             };
 
-            let mut faults = needs.missing.clone();
-            if faults.is_empty() {
-                let is_final =
-                    pillar_holds && (inputs_hold || !needs.has_template()) && !needs.has_slot;
-                let failure = self.try_content(remote, needs).filter(|_| is_final);
-                faults.extend(failure.map(|failure| failure.to_string()));
+            let mut problems = needs.missing.clone();
+            if problems.is_empty() {
+                // A failed trial counts only if the real run will have the same inputs.
+                let has_final_inputs = pillar_unchanged
+                    && (inputs_unchanged || !needs.has_template())
+                    && !needs.has_slot;
+                if let Some(failure) = self.try_content(remote, needs)
+                    && has_final_inputs
+                {
+                    problems.push(failure.to_string());
+                }
             }
 
-            if let Some(cause) = remote.failure().or_else(|| self.sources.mine_failure()) {
-                return vec![refuse(cause)];
+            // A failed request to the masters always rejects the run. Other problems do so only if
+            // the state is certain to run.
+            if let Some(reason) = remote.failure().or_else(|| self.sources.mine_failure()) {
+                return vec![refuse(reason)];
             }
             if !needs.is_conditional() {
-                errors.extend(faults.into_iter().map(refuse));
+                errors.extend(problems.into_iter().map(refuse));
             }
 
-            pillar_holds &= needs.state.flag("reload_pillar") != Some(true);
-            inputs_hold &= !changes_inputs(needs.state);
+            // This state may change what the templates of later states see.
+            pillar_unchanged &= needs.state.flag("reload_pillar") != Some(true);
+            inputs_unchanged &= !changes_inputs(needs.state);
         }
 
         errors
     }
 
-    /// Why the content of a state cannot be made.
+    /// Generates the file content of one state as a trial, and returns the error if that fails.
+    /// Returns `None` if it succeeds or the trial is inconclusive.
     fn try_content(&self, remote: &Remote, needs: &Needs<'_>) -> Option<FunctionError> {
         let make = |function: &str, args: &Args| {
             self.on_trial(|| trial::make_content(&self.host, function, args))?.err()
@@ -101,22 +123,28 @@ impl Engine {
         self.sources.begin(needs.state);
 
         if self.is_bridged(needs.state) {
-            // Salt renders these, with variables of its own: the trial only fetches.
+            // Stock Salt renders these templates with its own variables. The trial only fetches
+            // their imports, and its result is ignored.
             let renderer = self.renderer().ok()?;
             for template in FileTemplate::of(remote, needs.state).ok()? {
                 self.on_trial(|| drop(template.render(&renderer)));
             }
             None
         } else if needs.is_recurse() && needs.has_template() {
-            // All are tried: a failure need not stop the run.
-            let files = trial::managed_files(&self.host, &needs.args).ok()?;
-            files.fold(None, |first, args| first.or(make("file.managed", &args)))
+            // Try every file even after a failure, because the run may still go ahead.
+            let mut first_error = None;
+            for args in trial::managed_files(&self.host, &needs.args).ok()? {
+                let error = make("file.managed", &args);
+                first_error = first_error.or(error);
+            }
+            first_error
         } else {
             make(&needs.state.full_function(), &needs.args)
         }
     }
 
-    /// What `work` gives; `None` if one of its templates has asked the host.
+    /// Runs `work` as a trial rendering and returns its result. Returns `None` if the trial was
+    /// aborted because a template called a function that depends on the host.
     fn on_trial<T>(&self, work: impl FnOnce() -> T) -> Option<T> {
         let trial = self.host.kept::<Cell<Trial>>();
         trial.set(Trial::On);
@@ -124,8 +152,13 @@ impl Engine {
         (trial.take() == Trial::On).then_some(result)
     }
 
-    /// Fails if the masters lack the environment of the call. The top file may come from any,
-    /// unless the call names one.
+    /// Checks that the masters have the call's environment. Does nothing if the run uses local
+    /// files.
+    ///
+    /// `names_sls` is whether the call names its SLS. A highstate without `saltenv` accepts any
+    /// environment, because the top file may come from any.
+    ///
+    /// Fails if there is no suitable environment, or the masters do not respond.
     pub(super) fn require_environment(&self, names_sls: bool) -> io::Result<()> {
         let (Some(remote), environment) = (&self.sources.remote, self.sources.environment()) else {
             return Ok(());
@@ -143,19 +176,21 @@ impl Engine {
         )))
     }
 
-    /// The revision that a state comes from.
+    /// Returns the commit id of the masters' files from which `state` comes, or `None` if the run
+    /// uses local files.
     pub(super) fn revision_of(&self, state: &State) -> Option<String> {
         let environment = state.chunk.get("__env__").map_or_else(|| BASE.into(), text);
         Some(self.sources.remote.as_ref()?.revision(&environment).ok()??.commit.to_string())
     }
 }
 
-/// Fetches the files of all states together.
-fn fetch(host: &Host, remote: &Remote, all: &[Needs<'_>]) -> io::Result<()> {
-    let (due, conditional): (Vec<&Needs<'_>>, Vec<_>) =
-        all.iter().partition(|needs| needs.is_due(host));
-    fetch_files(remote, due.iter().flat_map(|needs| &needs.files), None)?;
-    let mentioned = all.iter().flat_map(|needs| &needs.mentioned);
+/// Fetches the files of all states in as few requests as possible. Files that a state may never
+/// read are fetched only if they are small.
+fn fetch(host: &Host, remote: &Remote, required: &[Needs<'_>]) -> io::Result<()> {
+    let (certain, conditional): (Vec<&Needs<'_>>, Vec<_>) =
+        required.iter().partition(|needs| needs.is_due(host));
+    fetch_files(remote, certain.iter().flat_map(|needs| &needs.files), None)?;
+    let mentioned = required.iter().flat_map(|needs| &needs.mentioned);
     fetch_files(
         remote,
         conditional.iter().flat_map(|needs| &needs.files).chain(mentioned),
@@ -163,6 +198,8 @@ fn fetch(host: &Host, remote: &Remote, all: &[Needs<'_>]) -> io::Result<()> {
     )
 }
 
+/// Fetches `files` and the file modes of their environments into the cache. If `bytes_max` is
+/// given, larger files are skipped.
 fn fetch_files<'a>(
     remote: &Remote,
     files: impl Iterator<Item = &'a TreeFile>,
@@ -184,8 +221,8 @@ fn fetch_files<'a>(
     Ok(())
 }
 
-/// Whether templates of later states may see other grains, mine values or accumulators than a trial
-/// does.
+/// Returns whether `state` may change the grains, mine values or accumulators that the templates of
+/// later states see. Their real rendering may then differ from a trial before the run.
 fn changes_inputs(state: &State) -> bool {
     let may_change = |function: &str| catalog::runner_of(function) != Some(Runner::Module);
     let calls = if state.module == "module" { module_calls(state) } else { Vec::new() };
@@ -194,6 +231,7 @@ fn changes_inputs(state: &State) -> bool {
         || calls.iter().any(|call| may_change(&call.function))
 }
 
+/// Returns the execution function calls that a `module.*` state makes.
 fn module_calls(state: &State) -> Vec<Invocation> {
     let arguments =
         find_state("module.run").map(|function| arguments_for(function, json_chunk(state)));

@@ -1,4 +1,4 @@
-//! `cp.push`: a file of this host goes to the minion's master.
+//! Implements `cp.push`, which uploads a file from this host to the minion's master.
 
 use super::engine::failed;
 use crate::files;
@@ -7,8 +7,11 @@ use saltern_modules::{Args, ArgumentError, HostMut, Invocation, Outcomes};
 use saltern_wire::catalog;
 use serde_json::json;
 
-/// Gives the master that has the file now: unlike the state tree, what minions push is not
-/// replicated.
+/// Runs `cp.push`. Returns the name of the master that now has the file, and the file's path there.
+/// The master matters because pushed files are not replicated, unlike the state tree.
+///
+/// Fails if there is no master, the path is invalid or the upload fails. With `remove_source`, also
+/// fails if the file changed during the upload.
 pub(super) fn push(host: &HostMut, masters: Option<&dyn Masters>, call: &Invocation) -> Outcomes {
     let args = Args::bind(
         catalog::parameters_of(&call.function).unwrap_or_default(),
@@ -23,20 +26,24 @@ pub(super) fn push(host: &HostMut, masters: Option<&dyn Masters>, call: &Invocat
         );
     }
 
-    let own = if args.flag("keep_symlinks", false)? {
+    // Choose the name under which the master stores the file.
+    let local_name = if args.flag("keep_symlinks", false)? {
         path.clone()
     } else {
         host.resolve(&path).display().to_string()
     };
-    let name = args.text("upload_path")?.unwrap_or(own);
+    let name = args.text("upload_path")?.unwrap_or(local_name);
+
+    // Note the file's size and modification time, to detect a change during the upload.
     let file = host.open_existing(&path)?;
-    let version = || file.metadata().ok().map(|found| (found.len(), found.modified().ok()));
-    let pushed = version();
+    let version =
+        || file.metadata().ok().map(|metadata| (metadata.len(), metadata.modified().ok()));
+    let version_before = version();
     let master = files::push(masters, &file, &name);
     let master = master.map_err(|error| failed(format!("Cannot push {path}: {error}")))?;
 
     if args.flag("remove_source", false)? {
-        if version() != pushed {
+        if version() != version_before {
             return Err(failed(format!(
                 "{path} changed while it was pushed, and is not removed: push it again"
             )));

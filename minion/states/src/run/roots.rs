@@ -1,8 +1,9 @@
-//! A tree in directories of this host: `file_roots` or `pillar_roots`.
+//! Reads a state tree or pillar tree from local directories, which are `file_roots` or
+//! `pillar_roots`.
 //!
-//! **Invariants.** The first directory that has a file wins. No path leads out of the directories
-//! by `..`; links are followed as far as [`saltern_repository::boundary`] allows. What cannot be
-//! read is an error, not an absence.
+//! The first directory that has a file wins. A path cannot leave the directories through `..`, and
+//! links are followed only as far as [`saltern_repository::boundary`] allows. A file that cannot be
+//! read causes an error, and is not treated as missing.
 
 use crate::settings::{Directories, StateSettings};
 use saltern_modules::TreeEntry;
@@ -13,41 +14,50 @@ use std::io::{self, ErrorKind, Read};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+/// A state tree or pillar tree that consists of local root directories.
 pub(super) struct Roots {
     dirs: Directories,
+    /// The locations to which symbolic links in the tree may point.
     links: Links,
 }
 
-/// A path in one of the directories.
+/// A path inside one root directory of a local tree.
 struct Place<'a> {
+    /// The root directory.
     dir: &'a Path,
+    /// The guard that keeps symbolic links within the allowed locations.
     boundary: Boundary<'a>,
+    /// The path relative to the root directory.
     inside: PathBuf,
 }
 
 impl Roots {
-    /// The state tree.
+    /// Returns the local state tree (`file_roots`).
     pub(super) fn of_files(settings: &StateSettings) -> Self {
         Self::new(&settings.file_roots, &settings.file_link_targets, "file_link_targets")
     }
 
-    /// The pillar tree.
+    /// Returns the local pillar tree (`pillar_roots`).
     pub(super) fn of_pillar(settings: &StateSettings) -> Self {
         Self::new(&settings.pillar_roots, &settings.pillar_link_targets, "pillar_link_targets")
     }
 
+    /// Creates a tree from root directories. `targets` are further locations to which links may
+    /// point, and `option` is the name of that setting for error messages.
     fn new(dirs: &Directories, targets: &[PathBuf], option: &'static str) -> Self {
         let roots = dirs.iter().flat_map(|(_, dirs)| dirs).cloned().collect();
         Self { dirs: dirs.clone(), links: Links { roots, targets: targets.to_vec(), option } }
     }
 
-    /// Where a file of the tree lies.
+    /// Returns the local path of the file `path` in the first root that has it, or `None` if no
+    /// root does.
     pub(super) fn file(&self, environment: &str, path: &str) -> io::Result<Option<PathBuf>> {
         let place = self.places(environment, path, Metadata::is_file).next().transpose()?;
         Ok(place.map(|place| place.dir.join(place.inside)))
     }
 
-    /// Everything below a directory of the tree; `None` if no root has that directory.
+    /// Lists all files and directories under `dir` recursively, merged from all roots of
+    /// `environment`. Returns `None` if no root has that directory.
     pub(super) fn entries(
         &self,
         environment: &str,
@@ -56,14 +66,14 @@ impl Roots {
         let mut entries = None;
         for place in self.places(environment, dir, Metadata::is_dir) {
             let place = place?;
-            let above = Vec::from_iter(place.directory_at(&place.inside)?);
-            place.walk(&place.inside, "", &above, entries.get_or_insert_default())?;
+            let ancestors = Vec::from_iter(place.directory_at(&place.inside)?);
+            place.walk(&place.inside, "", &ancestors, entries.get_or_insert_default())?;
         }
         Ok(entries.map(|entries| entries.into_values().collect()))
     }
 
-    /// The places at which the directories of `environment` have something at `path` that
-    /// `is_wanted`, in their order.
+    /// Looks up `path` in each root of `environment`, in order, and yields the matches whose
+    /// metadata satisfies `is_wanted`. A path that contains `..` matches nothing.
     fn places(
         &self,
         environment: &str,
@@ -71,26 +81,28 @@ impl Roots {
         is_wanted: fn(&Metadata) -> bool,
     ) -> impl Iterator<Item = io::Result<Place<'_>>> {
         let leads_out = path.split('/').any(|part| part == "..");
-        let inside = Path::new(path.trim_start_matches('/'));
+        let relative = Path::new(path.trim_start_matches('/'));
         let dirs = self.dirs.iter().filter(move |(name, _)| name == environment && !leads_out);
         let dirs = dirs.flat_map(|(_, dirs)| dirs);
-        dirs.filter_map(move |dir| self.place(dir, inside, is_wanted).transpose())
+        dirs.filter_map(move |dir| self.place(dir, relative, is_wanted).transpose())
     }
 
+    /// Looks up the path `relative` in the root `dir`. Returns `None` if it is missing or does not
+    /// satisfy `is_wanted`. Fails if it leads through a link to a forbidden location.
     fn place<'a>(
         &'a self,
         dir: &'a Path,
-        inside: &Path,
+        relative: &Path,
         is_wanted: fn(&Metadata) -> bool,
     ) -> io::Result<Option<Place<'a>>> {
-        let path = dir.join(inside);
-        if !metadata(&path)?.is_some_and(|found| is_wanted(&found)) {
+        let path = dir.join(relative);
+        if !metadata(&path)?.is_some_and(|entry| is_wanted(&entry)) {
             return Ok(None);
         }
 
         let boundary = Boundary::new(dir, &self.links, &[]).map_err(|error| naming(dir, &error))?;
-        boundary.resolve(inside).map_err(|error| naming(dir, &error))?;
-        Ok(Some(Place { dir, boundary, inside: inside.into() }))
+        boundary.resolve(relative).map_err(|error| naming(dir, &error))?;
+        Ok(Some(Place { dir, boundary, inside: relative.into() }))
     }
 }
 
@@ -119,13 +131,16 @@ impl saltern_sls::Tree for Roots {
 }
 
 impl Place<'_> {
-    /// `above` holds device and inode of the directories on the way, so that a link back to one of
-    /// them is not followed.
+    /// Adds everything under `directory` to `entries` recursively, with `prefix` before each path.
+    /// Existing entries are kept, so an earlier root wins.
+    ///
+    /// `ancestors` holds the device and inode numbers of the directories above, so that a link back
+    /// to one of them is not followed.
     fn walk(
         &self,
         directory: &Path,
         prefix: &str,
-        above: &[(u64, u64)],
+        ancestors: &[(u64, u64)],
         entries: &mut BTreeMap<String, TreeEntry>,
     ) -> io::Result<()> {
         let names = self
@@ -140,8 +155,13 @@ impl Place<'_> {
                 .ok()
                 .map(|target| target.to_string_lossy().into_owned());
             let identity = self.directory_at(&child)?;
-            if let Some(identity) = identity.filter(|identity| !above.contains(identity)) {
-                self.walk(&child, &format!("{path}/"), &[above, &[identity]].concat(), entries)?;
+            if let Some(identity) = identity.filter(|identity| !ancestors.contains(identity)) {
+                self.walk(
+                    &child,
+                    &format!("{path}/"),
+                    &[ancestors, &[identity]].concat(),
+                    entries,
+                )?;
             }
 
             entries.entry(path.clone()).or_insert(TreeEntry {
@@ -154,16 +174,21 @@ impl Place<'_> {
         Ok(())
     }
 
-    /// Device and inode of the directory at `inside`. A link that leads outside is no directory: it
-    /// can be copied as a link, and reading through it fails.
-    fn directory_at(&self, inside: &Path) -> io::Result<Option<(u64, u64)>> {
-        let found = metadata(&self.dir.join(inside))?.filter(Metadata::is_dir);
-        Ok(found
-            .filter(|_| self.boundary.resolve(inside).is_ok())
-            .map(|found| (found.dev(), found.ino())))
+    /// Returns the device and inode numbers of the directory at `relative`, or `None` if it is not
+    /// a directory.
+    ///
+    /// A link that leads out of the tree does not count as a directory. It can be copied as a link,
+    /// but reading through it fails.
+    fn directory_at(&self, relative: &Path) -> io::Result<Option<(u64, u64)>> {
+        let entry = metadata(&self.dir.join(relative))?.filter(Metadata::is_dir);
+        Ok(entry
+            .filter(|_| self.boundary.resolve(relative).is_ok())
+            .map(|entry| (entry.dev(), entry.ino())))
     }
 }
 
+/// Returns the metadata of `path`, following links, or `None` if the path does not exist. Other
+/// errors include the path in their message.
 fn metadata(path: &Path) -> io::Result<Option<Metadata>> {
     match fs::metadata(path) {
         Err(error)
@@ -174,10 +199,11 @@ fn metadata(path: &Path) -> io::Result<Option<Metadata>> {
         {
             Ok(None)
         }
-        found => found.map(Some).map_err(|error| naming(path, &error)),
+        entry => entry.map(Some).map_err(|error| naming(path, &error)),
     }
 }
 
+/// Returns `error` with `path` added to the start of its message.
 fn naming(path: &Path, error: &io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("{}: {error}", path.display()))
 }

@@ -1,13 +1,14 @@
-//! `state.shadow`: holds what this minion would do against what the stock salt-minion of the same
-//! host would do.
+//! Implements `state.shadow`, which compares a dry run of this minion with a dry run of the stock
+//! salt-minion on the same host.
 //!
-//! Each side has its own masters, files, grains and pillar, so all of a migration is compared, not
-//! only the engine.
+//! Each side uses its own masters, files, grains and pillar. The comparison therefore covers the
+//! whole migration, and not only the state engine.
 //!
-//! **Invariants.** Both sides run with `test=True`. Salt's comments and changes are never quoted:
-//! its secrets are not known here.
+//! Both sides run with `test=True`. Salt's comments and changes are never quoted, because this
+//! minion does not know Salt's secrets and cannot mask them.
 //!
-//! **Caveats.** Salt does not tell the content of a file that is yet to be made.
+//! The content of a file that does not exist yet cannot be compared, because Salt does not report
+//! it.
 
 use super::engine::{Engine, failed};
 use saltern_modules::{Args, FunctionError, Invocation, Outcomes, Program, Returned};
@@ -16,11 +17,17 @@ use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Stock `salt-call`. The program of that name may be ours.
+/// The Python code that runs stock `salt-call`. The program of that name is not used, because it
+/// may be Saltern's replacement.
 const SALT_CALL: &str =
     "import sys, salt.scripts; sys.argv[0] = 'salt-call'; salt.scripts.salt_call()";
 
 impl Engine {
+    /// Runs `state.shadow`, which dry-runs the same states with Saltern and with stock Salt.
+    /// Returns the number of states that agree and a list of differences, with return code 1 if
+    /// there are any.
+    ///
+    /// Fails if Saltern's run fails or Salt returns no states.
     pub(super) fn shadow(&self, args: &Args) -> Outcomes {
         let given = |name: &str| Some((name.into(), args.get(name)?.clone()));
         let keywords: Map =
@@ -28,16 +35,17 @@ impl Engine {
         let call = Invocation { function: "state.test".into(), keywords, ..Invocation::default() };
         let returned = self.call(&call)?;
 
+        // A value that is not a mapping holds compile errors, which are returned as they are.
         let Some(ours) = returned.value.as_object() else { return Ok(returned) };
         let salt = self.test_with_salt(&call.keywords)?;
+
+        // Compare every state that either side has.
         let mut differences = Vec::new();
-        for (tag, state) in
-            ours.iter().chain(salt.iter().filter(|(tag, _)| !ours.contains_key(*tag)))
-        {
-            differences.extend(
-                difference(salt.get(tag), ours.get(tag))
-                    .map(|how| format!("{}: {how}", name(tag, state))),
-            );
+        let only_in_salt = salt.iter().filter(|(tag, _)| !ours.contains_key(*tag));
+        for (tag, state) in ours.iter().chain(only_in_salt) {
+            if let Some(description) = difference(salt.get(tag), ours.get(tag)) {
+                differences.push(format!("{}: {description}", name(tag, state)));
+            }
         }
 
         let same = ours
@@ -45,13 +53,14 @@ impl Engine {
             .filter(|(tag, state)| difference(salt.get(*tag), Some(state)).is_none())
             .count();
 
-        if let Some((theirs, tag)) =
+        // Report the first position at which the two sides run their states in a different order.
+        if let Some((salt_tag, tag)) =
             order(&salt, ours).into_iter().zip(order(ours, &salt)).find(|(a, b)| a != b)
         {
             differences.push(format!(
                 "{}: Salt runs {} before it",
                 name(tag, &ours[tag]),
-                name(theirs, &ours[theirs])
+                name(salt_tag, &ours[salt_tag])
             ));
         }
 
@@ -61,6 +70,8 @@ impl Engine {
         })
     }
 
+    /// Runs stock `salt-call state.apply test=True` with `keywords` as arguments, and returns its
+    /// state results by tag.
     fn test_with_salt(&self, keywords: &Map) -> Result<Map, FunctionError> {
         let salt = &self.sources.settings.salt;
         let python = salt.process.python().to_string_lossy();
@@ -70,41 +81,46 @@ impl Engine {
             .args(["state.apply", "test=True"])
             .args(keywords.iter().map(|(name, value)| format!("{name}={value}")))
             .timeout(Some(Duration::from_secs(salt.process.timeout_seconds)));
-        let ran = self.host.query(&program)?;
+        let output = self.host.query(&program)?;
 
-        // Modules may print before it.
+        // Parse only the last line, because Salt's modules may print other text before the result.
         let printed: Value =
-            ran.stdout.lines().last().and_then(|line| line.parse().ok()).unwrap_or_default();
+            output.stdout.lines().last().and_then(|line| line.parse().ok()).unwrap_or_default();
         printed["local"].as_object().cloned().ok_or_else(|| {
             failed(format!(
                 "stock Salt gave no states ({python}, exit code {}): \
                  its `salt-call state.apply test=True` tells why; \
                  see salt_python and salt_config_dir",
-                ran.retcode
+                output.retcode
             ))
         })
     }
 }
 
-/// Where a state stands, its function and its ID.
+/// Describes a state by its source location, function and ID. `tag` is its key in Salt's return,
+/// and `state` is its result.
 fn name(tag: &str, state: &Value) -> String {
     let parts: Vec<&str> = tag.split("_|-").collect();
     let place = state["__source__"].as_str().or(state["__sls__"].as_str()).unwrap_or("(no SLS)");
     format!("{place} {}.{} '{}'", parts[0], parts[parts.len() - 1], parts.get(1).unwrap_or(&""))
 }
 
+/// Describes how Salt's and Saltern's dry-run results for one state differ, or returns `None` if
+/// they agree. An argument is `None` if that side does not have the state.
 fn difference(salt: Option<&Value>, ours: Option<&Value>) -> Option<String> {
-    let [theirs, own] = [salt, ours].map(|state| match state.map(|state| &state["result"]) {
-        None => "does not have it",
-        Some(Value::Null) => "would change it",
-        Some(Value::Bool(true)) => "would leave it",
-        Some(_) => "fails",
-    });
+    let [salt_verdict, our_verdict] =
+        [salt, ours].map(|state| match state.map(|state| &state["result"]) {
+            None => "does not have it",
+            Some(Value::Null) => "would change it",
+            Some(Value::Bool(true)) => "would leave it",
+            Some(_) => "fails",
+        });
 
-    if theirs != own {
-        return Some(format!("Salt {theirs}, Saltern {own}"));
+    if salt_verdict != our_verdict {
+        return Some(format!("Salt {salt_verdict}, Saltern {our_verdict}"));
     }
 
+    // The results agree, so compare the predicted changes.
     let salt = &salt?["changes"];
     let ours = &ours?["changes"];
     let mut differing: Vec<String> = differing_aspects(salt, ours).map(String::from).collect();
@@ -122,7 +138,9 @@ fn difference(salt: Option<&Value>, ours: Option<&Value>) -> Option<String> {
         .then(|| format!("both would change it, with another {}", differing.join(" and ")))
 }
 
-/// Compares the changes of one file. Of a new one Salt tells only the name.
+/// Compares Salt's and Saltern's predicted changes to one file, and returns the keys that differ,
+/// such as `diff` or `mode`. For a new file only the name is compared, because Salt reports nothing
+/// else.
 fn differing_aspects(salt: &Value, ours: &Value) -> impl Iterator<Item = &'static str> {
     let is_new = [salt, ours].iter().any(|changes| changes.get("newfile").is_some());
     let aspects: &'static [&'static str] =
@@ -133,8 +151,10 @@ fn differing_aspects(salt: &Value, ours: &Value) -> impl Iterator<Item = &'stati
         .filter(move |key| essence(key, &salt[*key]) != essence(key, &ours[*key]))
 }
 
-/// Of a diff, how often each line is added: two programs find different diffs between the same
-/// texts.
+/// Reduces one entry of a state's changes to a form that can be compared between Salt and Saltern.
+///
+/// A diff becomes the net number of times that each line is added, because two programs may find
+/// different diffs between the same texts. Any other value is compared as text.
 fn essence<'a>(key: &str, change: &'a Value) -> BTreeMap<&'a str, i64> {
     let text = change.as_str().unwrap_or_default();
     let mut counts = BTreeMap::new();
@@ -150,7 +170,8 @@ fn essence<'a>(key: &str, change: &'a Value) -> BTreeMap<&'a str, i64> {
     counts
 }
 
-/// The tags that both sides have, in the order of the first.
+/// Returns the tags of the states that are in both `states` and `others`, in the order in which
+/// they ran in `states`.
 fn order<'a>(states: &'a Map, others: &Map) -> Vec<&'a String> {
     let mut tags: Vec<&String> = states.keys().filter(|tag| others.contains_key(*tag)).collect();
     tags.sort_by_key(|tag| states[*tag]["__run_num__"].as_u64());

@@ -1,5 +1,5 @@
-//! A cluster for the agent's tests: masters that follow a script, over the network in memory,
-//! sharing one truth.
+//! A fake cluster for testing the minion. Its masters are scripted by the test and share one
+//! in-memory state instead of running Raft. They normally use an in-memory network.
 
 #![allow(dead_code, reason = "each test file uses a part of it")]
 
@@ -38,24 +38,27 @@ pub use truth::{Lame, Truth};
 pub const CLUSTER: ClusterId = ClusterId::from_bytes([7; 16]);
 pub const ORDINAL: Ordinal = Ordinal(5);
 
-/// A cluster without Raft.
+/// A fake cluster of scripted masters, which share one in-memory state instead of running Raft.
 pub struct Cluster {
     pub network: MemoryNetwork,
     pub truth: Arc<Mutex<Truth>>,
+    /// The status of the minion's key. Masters send every change to the minion.
     pub standing: watch::Sender<KeyStatus>,
     pub master_list: watch::Sender<Signed<MasterList>>,
     ca: Identity,
     token: CancellationToken,
     clock: SystemClock,
+    /// The number of jobs created so far, which makes each job id unique.
     counter: u64,
     wiring: Wiring,
 }
 
-/// What the messages travel on.
+/// The kind of network that connects the minion to the fake masters.
 #[derive(Clone)]
 enum Wiring {
     Memory(MemoryNetwork),
-    /// ZeroMQ on loopback; the session and fan-out ports of each master.
+    /// ZeroMQ on the loopback interface. The map holds the session port and the broadcast port of
+    /// each master.
     Loopback(ZmqTransport, BTreeMap<u64, (u16, u16)>),
 }
 
@@ -67,7 +70,7 @@ impl Wiring {
         }
     }
 
-    /// Session and fan-out of a master.
+    /// Returns the session address and the broadcast (fan-out) address of master `id`.
     fn addresses(&self, id: u64) -> (Address, Address) {
         match self {
             Self::Memory(_) => (Address::new(host(id), 4506), Address::new(host(id), 4505)),
@@ -79,7 +82,7 @@ impl Wiring {
     }
 }
 
-/// One scripted master.
+/// A handle to one running fake master, through which a test sends messages to the minion.
 pub struct Master {
     pub id: MasterId,
     pub identity: Identity,
@@ -87,11 +90,14 @@ pub struct Master {
     token: CancellationToken,
 }
 
+/// A message that a test wants a fake master to send, and the channel to send it on.
 #[derive(Clone)]
 enum Said {
+    /// A message for every primary session.
     Session(ToMinion),
-    /// To sessions that wait.
+    /// A message for every standby session.
     Standby(ToMinion),
+    /// A broadcast on the master's PUB socket.
     Fanout(Broadcast),
 }
 
@@ -110,14 +116,16 @@ fn host(id: u64) -> String {
 }
 
 impl Cluster {
+    /// Creates a cluster on an in-memory network, with `masters` in its master list. No master is
+    /// started yet.
     pub fn new(masters: &[u64]) -> Self {
         let network = MemoryNetwork::new();
         Self::on(Wiring::Memory(network.clone()), network, masters)
     }
 
-    /// A cluster that real minions can attach to.
+    /// Creates a cluster on loopback TCP ports, so that real minion processes can attach to it.
     pub fn on_loopback(masters: &[u64]) -> Self {
-        let free = || {
+        let free_port = || {
             std::net::TcpListener::bind("127.0.0.1:0")
                 .expect("a port")
                 .local_addr()
@@ -125,7 +133,7 @@ impl Cluster {
                 .port()
         };
 
-        let ports = masters.iter().map(|id| (*id, (free(), free()))).collect();
+        let ports = masters.iter().map(|id| (*id, (free_port(), free_port()))).collect();
         let transport = ZmqTransport::new(ConnectionLimits::default()).expect("a transport");
         Self::on(Wiring::Loopback(transport, ports), MemoryNetwork::new(), masters)
     }
@@ -146,11 +154,13 @@ impl Cluster {
         }
     }
 
+    /// Locks and returns the state that the fake masters share.
     pub fn truth(&self) -> MutexGuard<'_, Truth> {
         self.truth.lock()
     }
 
-    /// Publishes a master list with these masters.
+    /// Replaces the master list with one that contains `masters`. Running masters send it to the
+    /// minion.
     pub fn publish_master_list(&self, generation: u64, version: u64, masters: &[u64]) {
         self.master_list.send_replace(signed_master_list(
             &self.ca,
@@ -161,7 +171,8 @@ impl Cluster {
         ));
     }
 
-    /// A later master list with these masters, which no master tells by itself.
+    /// Builds a message with a newer master list that contains `masters`. The fake masters do not
+    /// send this list unless the test tells them to.
     pub fn next_master_list(&self, masters: &[u64]) -> ToMinion {
         ToMinion::MasterList(signed_master_list(&self.ca, 1, 2, masters, &self.wiring))
     }
@@ -171,7 +182,7 @@ impl Cluster {
         self.master_certified_by(id, &self.ca.clone()).await
     }
 
-    /// Starts a master with a certificate of another CA.
+    /// Starts master `id` with a certificate signed by `ca`, which need not be the cluster's CA.
     pub async fn master_certified_by(&self, id: u64, ca: &Identity) -> Master {
         let identity = identity_of(id);
         let master = MasterId(id);
@@ -183,19 +194,22 @@ impl Cluster {
             certificate: Signed::new(&certificate, ca),
             ca: ca.public_key(),
         };
+
+        // Open the session listener and the broadcast socket.
         let transport = self.wiring.transport(&host(id));
         let (session_address, fanout_address) = self.wiring.addresses(id);
         let mut listener = transport.listen(&session_address).await.expect("listens");
         let fanout = transport.fanout(&fanout_address).await.expect("publishes");
 
-        // A master that listens everywhere does not know under which name it was reached.
+        // Announce a wildcard address, like a real master that listens on all interfaces and cannot
+        // tell by which name it was reached.
         let grant_address = Address::new("0.0.0.0", fanout_address.port());
         let publisher = Publisher::new(fanout, master, identity.clone(), Arc::new(SystemEntropy));
         let publisher = Arc::new(Mutex::new(publisher));
-        let (say, _) = broadcast::channel(1000);
+        let (outgoing, _) = broadcast::channel(1000);
         let token = self.token.child_token();
 
-        let world = World {
+        let context = World {
             truth: self.truth.clone(),
             standing: self.standing.subscribe(),
             master_list: self.master_list.subscribe(),
@@ -206,31 +220,37 @@ impl Cluster {
             id: master,
         };
 
-        let inner = token.clone();
-        let says = say.clone();
-        let ends = token.clone();
+        // Serve sessions and publish broadcasts until the master is killed.
+        let session_token = token.clone();
+        let session_outgoing = outgoing.clone();
+        let listener_token = token.clone();
         tokio::spawn(async move {
             let serve = async {
                 while let Ok(link) = listener.accept().await {
-                    tokio::spawn(run_session(world.clone(), link, says.subscribe(), inner.clone()));
+                    tokio::spawn(run_session(
+                        context.clone(),
+                        link,
+                        session_outgoing.subscribe(),
+                        session_token.clone(),
+                    ));
                 }
             };
-            tokio::select! { () = ends.cancelled() => {}, () = serve => {} }
+            tokio::select! { () = listener_token.cancelled() => {}, () = serve => {} }
         });
 
         tokio::spawn(run_fanout(
             (self.truth.clone(), master),
             publisher,
-            say.subscribe(),
+            outgoing.subscribe(),
             self.master_list.subscribe(),
             self.clock.clone(),
             token.clone(),
         ));
 
-        Master { id: master, identity, say, token }
+        Master { id: master, identity, say: outgoing, token }
     }
 
-    /// A job for the minion, not signed yet.
+    /// Builds an unsigned job from master 1 that targets the test minion and has a new job id.
     pub fn job(&mut self, function: &str, arguments: Vec<Value>) -> Job {
         self.counter += 1;
         let opened = LogicalTime::from_unix_micros(1_795_392_390_000_000 + self.counter * 1000);
@@ -258,7 +278,8 @@ impl Cluster {
         Job { nested: job.invocation().nested(), ..job }
     }
 
-    /// A configuration for a minion that knows these masters.
+    /// Builds the configuration of the minion `web-1`, with the data directory `dir` and the
+    /// addresses of `masters`.
     pub fn config(&self, dir: &std::path::Path, masters: &[u64]) -> Config {
         let mut config = Config::new(MinionId::new("web-1").expect("an id"));
         config.masters = masters.iter().map(|id| self.wiring.addresses(*id).0).collect();
@@ -280,12 +301,13 @@ impl Cluster {
         }
     }
 
-    /// A minion that runs its jobs in this process.
+    /// Starts a minion that runs its jobs in this process.
     pub fn minion(&self, config: Config) -> AgentHandle {
         self.minion_on(config, Arc::new(SystemDisk))
     }
 
-    /// One whose agent works on this disk.
+    /// Starts a minion that runs its jobs in this process and whose agent uses `disk`. The job
+    /// executor still uses the real disk.
     pub fn minion_on(&self, config: Config, disk: Arc<dyn Disk>) -> AgentHandle {
         let facts = serde_json::json!({"os": "Debian"}).as_object().expect("a mapping").clone();
         let executor: Arc<dyn Executor> =
@@ -293,11 +315,16 @@ impl Cluster {
         Agent::start(config, self.io_on(disk), executor).expect("starts")
     }
 
-    /// Waits until the truth fits; a condition that never comes ends the test.
-    pub async fn until<T>(&self, what: &str, mut wanted: impl FnMut(&Truth) -> Option<T>) -> T {
+    /// Polls the masters' shared state until `probe` returns `Some`, and returns that value. Panics
+    /// with `description` after two minutes.
+    pub async fn until<T>(
+        &self,
+        description: &str,
+        mut probe: impl FnMut(&Truth) -> Option<T>,
+    ) -> T {
         let wait = async {
             loop {
-                if let Some(found) = wanted(&self.truth()) {
+                if let Some(found) = probe(&self.truth()) {
                     return found;
                 }
                 tokio::time::sleep(Duration::from_millis(5)).await;
@@ -306,15 +333,16 @@ impl Cluster {
 
         tokio::time::timeout(Duration::from_secs(120), wait)
             .await
-            .unwrap_or_else(|_| panic!("never came: {what}"))
+            .unwrap_or_else(|_| panic!("never came: {description}"))
     }
 
-    /// Waits for the outcome of a job.
+    /// Waits until the masters have an outcome of job `jid`, and returns the first one.
     pub async fn outcome(&self, jid: JobId) -> Outcome {
-        self.until("the outcome", |truth| Some(truth.returns.get(&jid)?.first()?.0.clone())).await
+        self.until("the outcome", |state| Some(state.returns.get(&jid)?.first()?.0.clone())).await
     }
 }
 
+/// Builds a master list in which all `masters` are active voters, signed by `ca`.
 fn signed_master_list(
     ca: &Identity,
     generation: u64,
@@ -330,12 +358,17 @@ fn signed_master_list(
         let certificate =
             Certificate { cluster: CLUSTER, master, name: name.clone(), public_key, generation };
         let (session, fanout) = wiring.addresses(*id);
-        let other = |port| Address::new(host(*id), port);
+        let address_with_port = |port| Address::new(host(*id), port);
         MasterRecord {
             id: master,
             name,
             state: MasterState::Active,
-            endpoints: Endpoints { fanout, session, mesh: other(4510), api: other(4511) },
+            endpoints: Endpoints {
+                fanout,
+                session,
+                mesh: address_with_port(4510),
+                api: address_with_port(4511),
+            },
             region: "eu".into(),
             zone: "a".into(),
             weight: 100,
@@ -360,13 +393,13 @@ fn signed_master_list(
 }
 
 impl Master {
-    /// Offers a job in every session.
+    /// Signs `job` with `signer` and offers it in every primary session of this master.
     pub fn offer(&self, job: &Job, signer: &Identity) {
         let offer = Offer { job: Signed::new(job, signer), remaining_ms: 60_000 };
         self.tell(ToMinion::Offer(offer));
     }
 
-    /// Offers `shown` under the signature of `signed`.
+    /// Offers a tampered job, which has the body of `shown` but the signature of `signed`.
     pub fn offer_changed(&self, shown: &Job, signed: &Job, signer: &Identity) {
         let mut offered = serde_json::to_value(Signed::new(signed, signer)).expect("encodes");
         offered["body"] =
@@ -375,27 +408,29 @@ impl Master {
         self.tell(ToMinion::Offer(Offer { job, remaining_ms: 60_000 }));
     }
 
-    /// Publishes a job.
+    /// Signs `job` with `signer` and broadcasts it on this master's PUB socket.
     pub fn publish(&self, job: &Job, signer: &Identity) {
         let offer = Offer { job: Signed::new(job, signer), remaining_ms: 60_000 };
         let _ = self.say.send(Said::Fanout(Broadcast::Job(offer)));
     }
 
+    /// Sends `message` in every primary session of this master.
     pub fn tell(&self, message: ToMinion) {
         let _ = self.say.send(Said::Session(message));
     }
 
-    /// Says something on every session that waits here.
+    /// Sends `message` in every standby session of this master.
     pub fn tell_standbys(&self, message: ToMinion) {
         let _ = self.say.send(Said::Standby(message));
     }
 
-    /// Kills the master: its listeners and sessions are gone.
+    /// Kills the master, which closes its listeners and sessions.
     pub fn kill(&self) {
         self.token.cancel();
     }
 }
 
+/// The data that a fake master needs to serve a session.
 #[derive(Clone)]
 struct World {
     truth: Arc<Mutex<Truth>>,
@@ -409,129 +444,162 @@ struct World {
 }
 
 impl World {
+    /// Returns the fault that the test has set for this master, if any.
     fn lame(&self) -> Option<Lame> {
         self.truth.lock().lame.get(&self.id).copied()
     }
 
-    /// The slot for a minion that connects now, if this master has a queue.
+    /// Removes and returns the next queue slot that the test has prepared for this master. A
+    /// connecting minion is turned away with that slot. `None` lets the minion in.
     fn slot(&self) -> Option<Slot> {
         let slots = &mut self.truth.lock().slots;
-        let place = slots.iter().position(|(master, _)| *master == self.id)?;
-        Some(slots.remove(place).1)
+        let index = slots.iter().position(|(master, _)| *master == self.id)?;
+        Some(slots.remove(index).1)
     }
 }
 
 async fn run_session(
-    world: World,
+    context: World,
     link: Link,
-    says: broadcast::Receiver<Said>,
+    outgoing: broadcast::Receiver<Said>,
     token: CancellationToken,
 ) {
     tokio::select! {
         () = token.cancelled() => {}
-        () = serve_session(world, link, says) => {}
+        () = serve_session(context, link, outgoing) => {}
     }
 }
 
-/// One session: what the protocol asks for, and nothing more. Ends when anything fails.
-async fn serve_session(mut world: World, link: Link, mut says: broadcast::Receiver<Said>) {
-    let within = Duration::from_secs(5);
-    let Ok(caller) = Caller::listen(link, within).await else { return };
-    if let Some(slot) = world.slot() {
-        let _ = caller.turn_away(slot, within).await;
+/// Serves one minion session with a minimal implementation of the master's side of the protocol.
+/// Returns on any error.
+async fn serve_session(mut context: World, link: Link, mut outgoing: broadcast::Receiver<Said>) {
+    // Turn the minion away if the test has prepared a queue slot for it.
+    let timeout = Duration::from_secs(5);
+    let Ok(caller) = Caller::listen(link, timeout).await else { return };
+    if let Some(slot) = context.slot() {
+        let _ = caller.turn_away(slot, timeout).await;
         return;
     }
 
+    // Complete the handshake, and record whether the session is a primary or a standby.
     let served =
-        caller.serve(&world.credentials, &SystemEntropy, &SystemClock::new(), within).await;
+        caller.serve(&context.credentials, &SystemEntropy, &SystemClock::new(), timeout).await;
     let Ok(mut session) = served else { return };
     let Ok(ToMaster::Attach(attach)) = session.receiver.recv().await else { return };
-    let mut works = !attach.role.is_standby();
+    let mut is_primary = !attach.role.is_standby();
     {
-        let mut truth = world.truth.lock();
-        truth.attaches += u32::from(works);
-        truth.roles.push((world.id, attach.role));
+        let mut state = context.truth.lock();
+        state.attaches += u32::from(is_primary);
+        state.roles.push((context.id, attach.role));
     }
 
-    let mut said = Vec::new();
-    world.standing.mark_changed();
-    world.master_list.mark_changed();
+    let mut to_send = Vec::new();
+
+    // Make the loop begin by sending the key status and the master list.
+    context.standing.mark_changed();
+    context.master_list.mark_changed();
 
     let mut granted = false;
     let mut credit: Option<usize> = None;
     loop {
-        for message in said.drain(..) {
+        for message in to_send.drain(..) {
             if session.sender.send(&message).await.is_err() {
                 return;
             }
         }
 
         tokio::select! {
-            Ok(()) = world.master_list.changed() => {
-                said.push(ToMinion::MasterList(world.master_list.borrow_and_update().clone()));
+            Ok(()) = context.master_list.changed() => {
+                to_send.push(ToMinion::MasterList(context.master_list.borrow_and_update().clone()));
             }
-            Ok(()) = world.standing.changed(), if world.lame() != Some(Lame::Mute) => {
-                let standing = *world.standing.borrow_and_update();
-                said.push(ToMinion::KeyStatus(standing));
-                if matches!(standing, KeyStatus::Accepted { .. }) && works && !granted && world.lame() != Some(Lame::NoGrant) {
+            Ok(()) = context.standing.changed(), if context.lame() != Some(Lame::Mute) => {
+                let key_status = *context.standing.borrow_and_update();
+                to_send.push(ToMinion::KeyStatus(key_status));
+
+                // Grant an accepted minion access to the broadcasts, once per session.
+                if matches!(key_status, KeyStatus::Accepted { .. })
+                    && is_primary
+                    && !granted
+                    && context.lame() != Some(Lame::NoGrant)
+                {
                     granted = true;
-                    let publisher = world.publisher.lock();
-                    let grant = Grant { address: world.grant_address.clone(), capability: publisher.admit(), key: publisher.key() };
-                    said.push(ToMinion::Grant(grant));
+                    let publisher = context.publisher.lock();
+                    let grant = Grant {
+                        address: context.grant_address.clone(),
+                        capability: publisher.admit(),
+                        key: publisher.key(),
+                    };
+                    to_send.push(ToMinion::Grant(grant));
                 }
             }
-            message = says.recv() => match message {
-                Ok(Said::Session(message)) if works => {
+
+            // Forward the test's messages that are meant for this kind of session.
+            message = outgoing.recv() => match message {
+                Ok(Said::Session(message)) if is_primary => {
                     if let ToMinion::Credit { bytes } = &message {
                         credit = Some(usize::try_from(*bytes).expect("fits"));
                     }
-                    said.push(message);
+                    to_send.push(message);
                 }
-                Ok(Said::Standby(message)) if !works => said.push(message),
+                Ok(Said::Standby(message)) if !is_primary => to_send.push(message),
                 Ok(Said::Session(_) | Said::Standby(_)) => {}
                 Ok(Said::Fanout(_)) => {}
                 Err(_) => return,
             },
+
+            // Respond to the minion's messages.
             message = session.receiver.recv() => match message {
                 Ok(ToMaster::Ping { sequence, round_trip_us }) => {
-                    let told = round_trip_us.map(|round_trip_us| (world.id, works, round_trip_us));
-                    world.truth.lock().round_trips.extend(told);
-                    said.push(ToMinion::Pong { sequence, quorum: world.lame() != Some(Lame::NoQuorum) });
+                    let sample = round_trip_us.map(|micros| (context.id, is_primary, micros));
+                    context.truth.lock().round_trips.extend(sample);
+                    let quorum = context.lame() != Some(Lame::NoQuorum);
+                    to_send.push(ToMinion::Pong { sequence, quorum });
                 }
-                Ok(ToMaster::Call { .. }) if !works => panic!("a session that waits makes no calls"),
-                Ok(ToMaster::Call { .. }) if world.lame() == Some(Lame::Deaf) => {}
+                Ok(ToMaster::Call { .. }) if !is_primary => {
+                    panic!("a session that waits makes no calls")
+                }
+                Ok(ToMaster::Call { .. }) if context.lame() == Some(Lame::Deaf) => {}
                 Ok(ToMaster::Call { sequence, call, .. }) => {
+                    // The test may hold back the replies to slot claims.
                     if let Call::ClaimSlot(_) = call
-                        && let Some(unanswered) = &mut world.truth.lock().unanswered_claims
+                        && let Some(unanswered) = &mut context.truth.lock().unanswered_claims
                     {
                         unanswered.push(sequence);
                         continue;
                     }
+
+                    // Charge large returns against the credit, and count those that exceed it.
                     if let (Call::Return(parts), Some(left)) = (&call, &mut credit) {
-                        let bytes: usize = parts.iter().map(|part| part.body.len() + RETURN_PART_OVERHEAD_BYTES).sum();
+                        let bytes: usize = parts
+                            .iter()
+                            .map(|part| part.body.len() + RETURN_PART_OVERHEAD_BYTES)
+                            .sum();
                         if bytes > RETURN_WINDOW_BYTES {
-                            world.truth.lock().overdrawn += u32::from(bytes > *left);
+                            context.truth.lock().overdrawn += u32::from(bytes > *left);
                             *left = left.saturating_sub(bytes);
                         }
                     }
-                    let result = handle_call(&world, call);
-                    said.push(ToMinion::Reply { sequence, revision: LogIndex(1), result });
+
+                    let result = handle_call(&context, call);
+                    to_send.push(ToMinion::Reply { sequence, revision: LogIndex(1), result });
                 }
                 Ok(ToMaster::Want { bytes }) => {
-                    world.truth.lock().wants.push(bytes);
+                    // Grant at most 1 MiB of credit at a time.
+                    context.truth.lock().wants.push(bytes);
                     let bytes = bytes.min(1 << 20);
                     credit = Some(usize::try_from(bytes).expect("fits"));
-                    said.push(ToMinion::Credit { bytes });
+                    to_send.push(ToMinion::Credit { bytes });
                 }
                 Ok(ToMaster::Role(role)) => {
-                    works = !role.is_standby();
-                    world.truth.lock().roles.push((world.id, role));
-                    world.standing.mark_changed();
+                    is_primary = !role.is_standby();
+                    context.truth.lock().roles.push((context.id, role));
+                    context.standing.mark_changed();
                 }
                 Ok(ToMaster::Report(report)) => {
-                    let mut truth = world.truth.lock();
+                    // A minion that cannot reach the broadcasts gets a keepalive in its session.
+                    let mut state = context.truth.lock();
                     if report.fanout_error.is_some() {
-                        said.push(ToMinion::Keepalive(Keepalive {
+                        to_send.push(ToMinion::Keepalive(Keepalive {
                             cluster: CLUSTER,
                             sequence: 0,
                             newest_job: None,
@@ -540,20 +608,25 @@ async fn serve_session(mut world: World, link: Link, mut says: broadcast::Receiv
                             quorum: true,
                             reconnect_window_ms: 0,
                             next_ms: 500,
-                            level: truth.level,
+                            level: state.level,
                         }));
                     }
-                    truth.fanout_error = report.fanout_error;
+                    state.fanout_error = report.fanout_error;
                 }
                 Ok(ToMaster::Enrol(_)) => {}
                 Ok(ToMaster::AskNewest { nonce }) => {
-                    let held = world.master_list.borrow().peek().expect("whole");
-                    let (cluster, master_list) = (held.cluster, (held.generation, held.version));
-                    let nonces = NonceTree::new(&[nonce]).root();
-                    let newest = Newest { cluster, master_list, nonces, age_seconds_max: 24 * 3600 };
-                    let newest = Signed::new(&newest, &world.ca);
-                    said.append(&mut world.truth.lock().before_proof);
-                    said.push(ToMinion::Newest(FreshnessProof { newest, leaf: 0, beside: Vec::new() }));
+                    // Prove with the CA's signature that this master's list is the newest.
+                    let current = context.master_list.borrow().peek().expect("whole");
+                    let newest = Newest {
+                        cluster: current.cluster,
+                        master_list: (current.generation, current.version),
+                        nonces: NonceTree::new(&[nonce]).root(),
+                        age_seconds_max: 24 * 3600,
+                    };
+                    let newest = Signed::new(&newest, &context.ca);
+                    to_send.append(&mut context.truth.lock().before_proof);
+                    let proof = FreshnessProof { newest, leaf: 0, beside: Vec::new() };
+                    to_send.push(ToMinion::Newest(proof));
                 }
                 Ok(ToMaster::Attach(_)) | Err(_) => return,
             },
@@ -561,47 +634,50 @@ async fn serve_session(mut world: World, link: Link, mut says: broadcast::Receiv
     }
 }
 
-fn handle_call(world: &World, call: Call) -> Result<Answer, CallError> {
-    let mut truth = world.truth.lock();
-    if let Some(refusal) = &truth.refuse {
+/// Applies a minion's call to the masters' shared state and returns the reply. Fails if the test
+/// has set an error for all calls or a fault for this master.
+fn handle_call(context: &World, call: Call) -> Result<Answer, CallError> {
+    let mut state = context.truth.lock();
+    if let Some(refusal) = &state.refuse {
         return Err(refusal.clone());
     }
 
-    match truth.lame.get(&world.id) {
+    match state.lame.get(&context.id) {
         Some(Lame::NoQuorum) => return Err(CallError::NoQuorum),
         Some(Lame::Busy) => return Err(CallError::Busy { retry_after_ms: 500 }),
         Some(Lame::Mute | Lame::NoGrant | Lame::Deaf) | None => {}
     }
 
     match call {
-        Call::Accept(jids) => truth.accepted.extend(jids),
+        Call::Accept(jids) => state.accepted.extend(jids),
         Call::ClaimSlot(jid) => {
-            *truth.claims.entry(jid).or_default() += 1;
-            return truth
+            *state.claims.entry(jid).or_default() += 1;
+            return state
                 .slot_verdicts
                 .get(&jid)
                 .cloned()
                 .map(Answer::Slot)
                 .ok_or(CallError::Unknown);
         }
-        Call::Facts(facts) => truth.facts = Some(facts),
+        Call::Facts(facts) => state.facts = Some(facts),
         Call::Return(parts) => {
+            // Collect the parts of each return, and store a complete one unless it is a duplicate.
             let mut verdicts = Vec::new();
             for part in parts {
-                let known = truth.parts.entry((part.jid, part.digest)).or_default();
-                known.insert(part.part, part.body);
-                if known.len() < usize::from(part.parts) {
+                let received = state.parts.entry((part.jid, part.digest)).or_default();
+                received.insert(part.part, part.body);
+                if received.len() < usize::from(part.parts) {
                     verdicts.push(Recorded::Part);
                     continue;
                 }
 
-                let body: Vec<u8> = known.values().flatten().copied().collect();
+                let body: Vec<u8> = received.values().flatten().copied().collect();
                 let outcome: Outcome = decode(&body).expect("an outcome");
-                let all = truth.returns.entry(part.jid).or_default();
-                let duplicate = all.iter().any(|(known, _)| *known == outcome);
+                let outcomes = state.returns.entry(part.jid).or_default();
+                let duplicate = outcomes.iter().any(|(received, _)| *received == outcome);
                 verdicts.push(if duplicate { Recorded::Duplicate } else { Recorded::Committed });
                 if !duplicate {
-                    all.push((outcome, world.id));
+                    outcomes.push((outcome, context.id));
                 }
             }
 
@@ -609,9 +685,9 @@ fn handle_call(world: &World, call: Call) -> Result<Answer, CallError> {
         }
         Call::MineReport(reports) => {
             for report in reports {
-                let newest = truth.mine.get(&report.function).map(|(stamp, _)| *stamp);
+                let newest = state.mine.get(&report.function).map(|(stamp, _)| *stamp);
                 if newest.is_none_or(|newest| report.stamp > newest) {
-                    truth.mine.insert(report.function, (report.stamp, report.value));
+                    state.mine.insert(report.function, (report.stamp, report.value));
                 }
             }
         }
@@ -620,7 +696,7 @@ fn handle_call(world: &World, call: Call) -> Result<Answer, CallError> {
         }
         Call::MineGet { function, .. } => {
             let minion = MinionId::new("web-1").expect("an id");
-            let found = truth.mine.get(&function).cloned();
+            let found = state.mine.get(&function).cloned();
             let entry = |(stamp, value): (MineStamp, Option<Value>)| {
                 Some(MineEntry { minion, function, value: value?, stamp, readers: None })
             };
@@ -631,11 +707,11 @@ fn handle_call(world: &World, call: Call) -> Result<Answer, CallError> {
     Ok(Answer::Done)
 }
 
-/// Keepalives, and what the test publishes.
+/// Publishes a keepalive every 500 ms, and the test's broadcasts, until `token` is cancelled.
 async fn run_fanout(
     (truth, id): (Arc<Mutex<Truth>>, MasterId),
     publisher: Arc<Mutex<Publisher>>,
-    mut says: broadcast::Receiver<Said>,
+    mut outgoing: broadcast::Receiver<Said>,
     master_list: watch::Receiver<Signed<MasterList>>,
     clock: SystemClock,
     token: CancellationToken,
@@ -657,7 +733,8 @@ async fn run_fanout(
                     cluster: CLUSTER,
                     sequence,
                     newest_job: None,
-                    time: LogicalTime::from_unix_micros(1_795_392_390_000_000).plus(clock.monotonic()),
+                    time: LogicalTime::from_unix_micros(1_795_392_390_000_000)
+                        .plus(clock.monotonic()),
                     master_list: (newest.generation, newest.version),
                     quorum,
                     reconnect_window_ms: 0,
@@ -665,7 +742,7 @@ async fn run_fanout(
                     level,
                 })
             }
-            said = says.recv() => match said {
+            message = outgoing.recv() => match message {
                 Ok(Said::Fanout(broadcast)) => broadcast,
                 Ok(Said::Session(_) | Said::Standby(_)) => continue,
                 Err(_) => return,

@@ -1,4 +1,5 @@
-//! What the scripted masters agree on, and what a test wants of them.
+//! The state that the fake masters share: the data received from the minion, and the behaviour that
+//! the test has set.
 
 use saltern_wire::batch::SlotVerdict;
 use saltern_wire::handshake::slot::Slot;
@@ -8,39 +9,51 @@ use saltern_wire::session::{CallError, SessionRole, ToMinion};
 use saltern_wire::{JobId, Map, MasterId, Value};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What the masters agree on.
+/// The state that the fake masters share. Tests read it to see what the minion has sent, and change
+/// it to script the masters.
 pub struct Truth {
+    /// The distinct outcomes of each job in order of arrival, each with the master that received
+    /// it.
     pub returns: BTreeMap<JobId, Vec<(Outcome, MasterId)>>,
+    /// The received parts of returns, by job id and digest, and then by part number.
     pub(super) parts: BTreeMap<(JobId, [u8; 32]), BTreeMap<u16, Vec<u8>>>,
+    /// The jobs that the minion has reported as accepted.
     pub accepted: BTreeSet<JobId>,
-    /// How often the slot of each batched job was claimed.
+    /// The number of times that the minion has claimed its slot in each batched job.
     pub claims: BTreeMap<JobId, u32>,
-    /// The answers to those claims. The outcome of a claim without one is unknown.
+    /// The reply to slot claims for each batched job. A claim for a job without an entry fails with
+    /// `CallError::Unknown`.
     pub slot_verdicts: BTreeMap<JobId, SlotVerdict>,
     /// While this is `Some`, claims get no answer, and their sequence numbers are collected here.
     pub unanswered_claims: Option<Vec<u64>>,
+    /// The grains that the minion reported last.
     pub facts: Option<Map>,
     pub mine: BTreeMap<String, (MineStamp, Option<Value>)>,
+    /// The error with which the masters fail every call, if set.
     pub refuse: Option<CallError>,
+    /// The number of primary sessions that the minion has opened.
     pub attaches: u32,
-    /// What minions asked credit for.
+    /// The sizes of the minion's requests for credit to send large returns, in bytes.
     pub wants: Vec<u64>,
-    /// Calls with more returns than the window and the last credit allow, of sessions that were
-    /// given some.
+    /// The number of calls whose returns exceeded both the free window and the session's remaining
+    /// credit. Only sessions that were given credit are counted.
     pub overdrawn: u32,
-    /// What sessions were said to be, in order.
+    /// The roles (primary or standby) that the minion declared for its sessions, in order, each
+    /// with the session's master.
     pub roles: Vec<(MasterId, SessionRole)>,
-    /// Round trips that were told, by the master that heard it and whether the session worked.
+    /// The round-trip times that the minion reported in its pings. Each entry holds the receiving
+    /// master, whether the session was the primary, and the time in microseconds.
     pub round_trips: Vec<(MasterId, bool, u64)>,
     /// The cluster's feature level.
     pub level: u32,
-    /// Masters that live and are of no use.
+    /// The masters that stay connected but are unusable, each with its fault.
     pub lame: BTreeMap<MasterId, Lame>,
-    /// What masters with a queue tell the next ones who come, one each.
+    /// The queue slots with which masters turn away connecting minions. Each entry is used for one
+    /// connection.
     pub slots: Vec<(MasterId, Slot)>,
-    /// What a master says before it proves that its master list is the newest.
+    /// The messages that a master sends just before its proof that its master list is the newest.
     pub before_proof: Vec<ToMinion>,
-    /// Why the minion cannot reach a fan-out, according to its last report.
+    /// The reason why the minion cannot reach a master's broadcasts, according to its last report.
     pub fanout_error: Option<String>,
 }
 
@@ -70,17 +83,17 @@ impl Default for Truth {
     }
 }
 
-/// What a master that answers every ping does not do.
+/// A fault of a fake master that still responds to every ping.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Lame {
-    /// It never says what it thinks of the minion's key.
+    /// The master never sends the status of the minion's key.
     Mute,
-    /// It never grants its fan-out.
+    /// The master never grants access to its broadcasts.
     NoGrant,
-    /// It has no quorum, and says so.
+    /// The master reports that it has no quorum.
     NoQuorum,
-    /// It answers every call with "busy".
+    /// The master fails every call with `CallError::Busy`.
     Busy,
-    /// It answers no call.
+    /// The master never replies to a call.
     Deaf,
 }

@@ -1,8 +1,8 @@
-//! The recorded answers of stock Salt in `jepsen/salt/cases`, asked of the engine with the real
-//! functions.
+//! Compares the state engine, using its real functions, with the results of stock Salt that are
+//! recorded in `jepsen/salt/cases`.
 //!
-//! `known.txt` there lists what differs, and why. A new difference fails, and so does a line that
-//! is no longer true.
+//! The file `known.txt` in that directory lists the known differences and their reasons. The test
+//! fails on a new difference, and also on a listed difference that no longer exists.
 
 use super::side::{answer, difference, list, reference, text};
 use saltern_wire::Value;
@@ -14,20 +14,33 @@ use std::path::{Path, PathBuf};
 fn the_recorded_answers_of_salt_are_ours() {
     let root = reference("cases");
     let mut differing = BTreeMap::new();
-    let mut counts = (0, 0);
+    let mut case_count = 0;
+    let mut answer_count = 0;
+
+    // Run every case, and collect the differences under the key "<case> <answer number>".
     for path in children(&root).iter().flat_map(|group| children(group)) {
         let name =
             path.strip_prefix(&root).expect("below").with_extension("").display().to_string();
         let (question, salt) = parse(&fs::read_to_string(&path).expect("a case"));
         let pairs = paired(salt, answer(&question));
-        counts = (counts.0 + 1, counts.1 + pairs.len());
-        differing.extend((1..).zip(pairs).filter_map(|(number, (salt, ours))| {
-            Some((format!("{name} {number}"), difference(&salt, &ours)?))
-        }));
+        case_count += 1;
+        answer_count += pairs.len();
+        for (number, (salt, ours)) in (1..).zip(pairs) {
+            if let Some(how) = difference(&salt, &ours) {
+                differing.insert(format!("{name} {number}"), how);
+            }
+        }
     }
 
-    println!("{} cases with {} answers, of which {} differ", counts.0, counts.1, differing.len());
-    assert!(counts.0 >= 199, "cases are missing");
+    println!(
+        "{} cases with {} answers, of which {} differ",
+        case_count,
+        answer_count,
+        differing.len()
+    );
+    assert!(case_count >= 199, "cases are missing");
+
+    // The differences must be exactly those in known.txt.
     let known = known(&fs::read_to_string(root.join("known.txt")).expect("known.txt"));
     let new: String = differing
         .iter()
@@ -45,7 +58,8 @@ fn children(dir: &Path) -> Vec<PathBuf> {
     fs::read_dir(dir).into_iter().flatten().map(|entry| entry.expect("listed").path()).collect()
 }
 
-/// `case number` for each answer that a line names.
+/// Parses the text of `known.txt`. Returns the key `"<case> <answer number>"` of each known
+/// difference.
 fn known(file: &str) -> BTreeSet<String> {
     let lines = file.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
     let answers = lines
@@ -57,7 +71,8 @@ fn known(file: &str) -> BTreeSet<String> {
         .collect()
 }
 
-/// The question and Salt's answer; README.md of the cases describes the sections.
+/// Parses a case file into the input for the engine and Salt's recorded result. The README.md of
+/// the cases describes the sections.
 fn parse(case: &str) -> (Value, Value) {
     let mut question = Value::Null;
     let mut answer = Value::Null;
@@ -74,11 +89,12 @@ fn parse(case: &str) -> (Value, Value) {
             ("pillar", path) => question["pillar_files"][path] = body.into(),
             ("each", _) => items.extend(body.lines().map(String::from)),
             ("item", _) => items.push(body),
-            // The command line prints it, and its tests compare it.
+            // A `text` section is output of the command line, whose own tests compare it.
             other => assert_eq!(other.0, "text"),
         }
     }
 
+    // The `each` and `item` sections add to the input list of the case's operation.
     let key = match text(&question["do"]) {
         "dump" => "data",
         "load" => "texts",
@@ -89,7 +105,8 @@ fn parse(case: &str) -> (Value, Value) {
     (question, answer)
 }
 
-/// Two answers item by item, or whole if they have not the same number of items.
+/// Pairs up the items of Salt's result and our result for comparison. If they have no list of the
+/// same length, returns the two complete results as a single pair.
 fn paired(salt: Value, ours: Value) -> Vec<(Value, Value)> {
     let comparable = |key: &&str| {
         !list(&salt[*key]).is_empty() && list(&salt[*key]).len() == list(&ours[*key]).len()

@@ -1,4 +1,5 @@
-//! `saltern-minion call state.…` as a process, on trees in a temporary directory.
+//! Tests that run `saltern-minion call state.…` as a process, on state trees in a temporary
+//! directory.
 
 use rustix::process::{Pid, Signal, kill_process};
 use saltern_wire::Value;
@@ -9,20 +10,23 @@ use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-/// Its second state waits for the file `gate`, or for the end of the test.
+/// An SLS with three states. The second state creates the file `waits`, and then blocks until the
+/// file `gate` exists or the test's directory is removed.
 const GATED: &str = "
 first: {cmd.run: [{name: 'echo first >> TMP/log'}, {creates: TMP/log}]}
 second: {cmd.run: [{name: 'touch TMP/waits; while [ -e TMP -a ! -e TMP/gate ]; do sleep 0.02; done'}]}
 third: {cmd.run: [{name: 'echo third >> TMP/log'}]}
 ";
 
+/// A temporary directory with a minion configuration, a state tree and a pillar tree.
 pub(super) struct Site(tempfile::TempDir);
 
 impl Site {
-    /// `TMP` in a text stands for the directory.
+    /// Creates the directory with a `minion.yaml` and `files`, given as relative path and content.
+    /// `TMP` in the content is replaced by the directory's path.
     pub(super) fn new(files: &[(&str, &str)]) -> Self {
-        let site = Self(tempfile::tempdir().expect("a directory"));
-        site.write(
+        let sandbox = Self(tempfile::tempdir().expect("a directory"));
+        sandbox.write(
             "minion.yaml",
             "id: web-1\n\
              data_dir: TMP/data\n\
@@ -30,8 +34,8 @@ impl Site {
              pillar_roots: {base: [TMP/pillar]}\n",
         );
 
-        files.iter().for_each(|(path, text)| site.write(path, text));
-        site
+        files.iter().for_each(|(path, text)| sandbox.write(path, text));
+        sandbox
     }
 
     fn path(&self, name: &str) -> PathBuf {
@@ -48,6 +52,7 @@ impl Site {
         fs::read_to_string(self.path(name)).unwrap_or_default()
     }
 
+    /// Starts `saltern-minion call` with the arguments in `line`, which are split as a shell would.
     fn start(&self, line: &str) -> Child {
         let mut command = Command::new(env!("CARGO_BIN_EXE_saltern-minion"));
         command
@@ -62,6 +67,7 @@ impl Site {
             .expect("started")
     }
 
+    /// Starts applying `gated.sls`, and waits until the run has created the file `waits`.
     fn start_gated(&self) -> Child {
         let child = self.start("state.apply gated");
         let waits = (0..6000).any(|_| {
@@ -72,29 +78,33 @@ impl Site {
         child
     }
 
+    /// Runs `saltern-minion call` with `line`, asserts that it succeeds, and returns the function's
+    /// value.
     pub(super) fn call(&self, line: &str) -> Value {
-        let (code, value, said) = ended(self.start(line));
-        assert_eq!(code, Some(0), "{line}: {value} {said}");
+        let (code, value, stderr) = ended(self.start(line));
+        assert_eq!(code, Some(0), "{line}: {value} {stderr}");
         value
     }
 
+    /// Asserts that the call `line` exits with `code` and that its output contains all `parts`.
     fn refuses(&self, line: &str, code: i32, parts: &[&str]) {
-        let (own, value, said) = ended(self.start(line));
-        let all = format!("{value} {said}");
+        let (actual_code, value, stderr) = ended(self.start(line));
+        let output = format!("{value} {stderr}");
         assert!(
-            own == Some(code) && parts.iter().all(|part| all.contains(part)),
-            "{line}: {own:?} {all}"
+            actual_code == Some(code) && parts.iter().all(|part| output.contains(part)),
+            "{line}: {actual_code:?} {output}"
         );
     }
 }
 
+/// Waits for `child` to exit. Returns its exit code, the function's value and its standard error.
 fn ended(child: Child) -> (Option<i32>, Value, String) {
     let output = child.wait_with_output().expect("ended");
     let value = serde_json::from_slice::<Value>(&output.stdout).unwrap_or_default()["local"].take();
     (output.status.code(), value, String::from_utf8_lossy(&output.stderr).into_owned())
 }
 
-/// One field of each state.
+/// Returns an array with the field `key` of each state's result in the state run `run`.
 fn column(run: &Value, key: &str) -> Value {
     run.as_object().expect("a run").values().map(|state| state[key].clone()).collect()
 }
@@ -107,7 +117,7 @@ TMP/conf:
 reload: {cmd.run: [{name: 'echo reloaded >> TMP/log'}, {onchanges: [{file: TMP/conf}]}, {onlyif: test -e TMP/conf}]}
 ";
 
-    let site = Site::new(&[
+    let sandbox = Site::new(&[
         ("salt/top.sls", "base: {'I@role:web': [web]}"),
         ("salt/web/init.sls", sls),
         ("salt/web/conf", "{{ ports[80] }} {{ pillar.role }} {{ pillar.get('more', 0) }}\n"),
@@ -115,28 +125,31 @@ reload: {cmd.run: [{name: 'echo reloaded >> TMP/log'}, {onchanges: [{file: TMP/c
         ("pillar/role.sls", "role: web"),
     ]);
 
-    let foretold = site.call("state.test test=False");
-    assert_eq!(column(&foretold, "result"), json!([null, true]));
-    assert_eq!(column(&foretold, "__may_run__"), json!([null, true]));
-    assert_eq!(column(&foretold, "__template_commands__")[0], json!(["cmd.run echo me"]));
+    // The dry run predicts the changes and lists the commands, but writes nothing.
+    let predicted = sandbox.call("state.test test=False");
+    assert_eq!(column(&predicted, "result"), json!([null, true]));
+    assert_eq!(column(&predicted, "__may_run__"), json!([null, true]));
+    assert_eq!(column(&predicted, "__template_commands__")[0], json!(["cmd.run echo me"]));
     assert!(
-        column(&foretold, "__commands__")[1].to_string().contains("test -e")
-            && !site.path("conf").exists()
+        column(&predicted, "__commands__")[1].to_string().contains("test -e")
+            && !sandbox.path("conf").exists()
     );
 
-    let (_, applied, progress) = ended(site.start("-l info state.apply"));
+    // The first real run makes the changes, and the second has nothing to do.
+    let (_, applied, progress) = ended(sandbox.start("-l info state.apply"));
     assert_eq!(column(&applied, "__source__"), json!(["web/init.sls:3", "web/init.sls:4"]));
     assert!(progress.contains("Running state 2 of 2: cmd.run 'reload'"), "{progress}");
-    assert_eq!(column(&site.call("state.highstate"), "changes"), json!([{}, {}]));
-    assert_eq!([site.read("conf"), site.read("log")], ["me web 0\n", "reloaded\n"]);
+    assert_eq!(column(&sandbox.call("state.highstate"), "changes"), json!([{}, {}]));
+    assert_eq!([sandbox.read("conf"), sandbox.read("log")], ["me web 0\n", "reloaded\n"]);
 
-    site.call("state.sls web 'pillar={more: 1}'");
-    assert_eq!(site.read("conf"), "me web 1\n");
+    // Pillar from the command line reaches the template.
+    sandbox.call("state.sls web 'pillar={more: 1}'");
+    assert_eq!(sandbox.read("conf"), "me web 1\n");
 }
 
 #[test]
 fn each_function_selects_its_states() {
-    let site = Site::new(&[
+    let sandbox = Site::new(&[
         ("salt/top.sls", "base: {'*': [a]}"),
         ("salt/other.sls", "base: {'*': [b]}"),
         ("salt/a.sls", "include: [b]\none: test.nop\ntwo: {test.nop: [{require: [three]}]}"),
@@ -145,6 +158,7 @@ fn each_function_selects_its_states() {
         ("pillar/a.sls", "db: {password: secret}"),
     ]);
 
+    // Each of these calls runs the states with the given ids, in that order.
     for (line, ids) in [
         ("state.apply b,a", json!(["three", "one", "two"])),
         ("state.apply a 'exclude=[{id: one}]'", json!(["three", "two"])),
@@ -155,13 +169,14 @@ fn each_function_selects_its_states() {
         ("state.high '{x: {test: [nop]}}'", json!(["x"])),
         ("state.template_str '{{ grains.id }}: test.nop'", json!(["web-1"])),
     ] {
-        assert_eq!(column(&site.call(line), "__id__"), ids, "{line}");
+        assert_eq!(column(&sandbox.call(line), "__id__"), ids, "{line}");
     }
 
     assert!(
-        site.call("sys.state_doc file")["file.absent"].to_string().contains("file.absent(name")
+        sandbox.call("sys.state_doc file")["file.absent"].to_string().contains("file.absent(name")
     );
 
+    // Each of these calls returns the given value at the given JSON pointer.
     for (line, pointer, expect) in [
         ("state.show_top", "", json!({"base": ["a"]})),
         ("state.show_states", "", json!(["b", "a"])),
@@ -185,7 +200,7 @@ fn each_function_selects_its_states() {
         ("config.get db:port 5432", "", json!(5432)),
         ("cp.list_states", "", json!(["a", "b", "other", "top"])),
     ] {
-        assert_eq!(site.call(line).pointer(pointer), Some(&expect), "{line}");
+        assert_eq!(sandbox.call(line).pointer(pointer), Some(&expect), "{line}");
     }
 }
 
@@ -201,7 +216,7 @@ f: {file.managed: [{contents: !!binary /w==}]}
 g: {file.managed: [{template: mako}]}
 h: {test.nop: [{x: '__slot__:salt:lvm.fullversion()'}]}
 ";
-    let site = Site::new(&[("salt/a.sls", sls), ("salt/_grains/rack.py", "")]);
+    let sandbox = Site::new(&[("salt/a.sls", sls), ("salt/_grains/rack.py", "")]);
 
     let parts = [
         "a.sls:2: the state function 'lvm.vg_present' is not built in",
@@ -215,13 +230,13 @@ h: {test.nop: [{x: '__slot__:salt:lvm.fullversion()'}]}
         "_grains/rack.py:1: a module of grains is not built in",
     ];
 
-    site.refuses("state.apply a", 1, &parts);
-    assert!(!site.path("ran").exists());
+    sandbox.refuses("state.apply a", 1, &parts);
+    assert!(!sandbox.path("ran").exists());
 }
 
 #[test]
 fn mistakes_are_named_with_their_remedy() {
-    let site = Site::new(&[
+    let sandbox = Site::new(&[
         ("salt/a.sls", "a: test.succeed_with_changes\nTMP/x: {file.absent: [{listen: [a]}]}"),
         ("salt/escape.sls", "{% include 'x/../../minion.yaml' %}"),
         ("salt/x/mine.sls", "{% do salt['mine.get']('*', 'test.ping') %}"),
@@ -229,56 +244,68 @@ fn mistakes_are_named_with_their_remedy() {
         ("pillar/a.sls", "key: !!binary /w=="),
     ]);
 
-    site.refuses("state.apply", 1, &["No top file gives states to web-1"]);
-    site.refuses(
+    // Mistakes in the state tree.
+    sandbox.refuses("state.apply", 1, &["No top file gives states to web-1"]);
+    sandbox.refuses(
         "state.apply a",
         2,
         &["file.absent cannot react to watch or listen; use onchanges"],
     );
-    site.refuses("state.apply escape", 1, &["non-existing template"]);
-    site.refuses(
+    sandbox.refuses("state.apply escape", 1, &["non-existing template"]);
+    sandbox.refuses(
         "state.template_str '{% macro f() %}{{ f() }}{% endmacro %}{{ f() }}'",
         1,
         &["recursion limit"],
     );
-    site.write("salt/again.sls", "{% do salt['slsutil.renderer']('salt://again.sls') %}");
-    site.refuses("state.apply again", 1, &["again.sls:1: templates render each other more than"]);
-    site.refuses("state.sls mods=None", 1, &["mods is missing"]);
-    site.refuses("state.apply a pillarenv=typo", 5, &["the pillar has no environment 'typo'"]);
-    site.refuses("state.sls_id b a", 1, &["No matches for ID 'b'"]);
-    site.refuses("state.apply a pillar=5", 1, &["pillar has to be a mapping, like"]);
-    site.refuses("pillar.get key", 1, &["gave binary data"]);
-    site.refuses("--pillar-root /nowhere state.apply a", 64, &["/nowhere"]);
-    site.refuses(
+    sandbox.write("salt/again.sls", "{% do salt['slsutil.renderer']('salt://again.sls') %}");
+    sandbox.refuses(
+        "state.apply again",
+        1,
+        &["again.sls:1: templates render each other more than"],
+    );
+
+    // Mistakes in the arguments, and a pillar value that cannot be returned.
+    sandbox.refuses("state.sls mods=None", 1, &["mods is missing"]);
+    sandbox.refuses("state.apply a pillarenv=typo", 5, &["the pillar has no environment 'typo'"]);
+    sandbox.refuses("state.sls_id b a", 1, &["No matches for ID 'b'"]);
+    sandbox.refuses("state.apply a pillar=5", 1, &["pillar has to be a mapping, like"]);
+    sandbox.refuses("pillar.get key", 1, &["gave binary data"]);
+    sandbox.refuses("--pillar-root /nowhere state.apply a", 64, &["/nowhere"]);
+    sandbox.refuses(
         "--data-dir /dev/null/x state.apply a",
         1,
         &["cannot be locked", "run as root, or set data_dir"],
     );
-    site.call("state.apply x.mine");
-    site.refuses("--master m1 --local state.apply x.mine", 1, &["x/mine.sls:1: mine.get"]);
-    site.write("pillar/a.sls", "a: 1\nb: {{ nothing }}");
-    site.refuses("state.apply a", 5, &["Pillar failed to render: a.sls:2: "]);
-    site.write("minion.yaml", "file_roots: {base: [srv]}");
-    site.refuses("state.apply", 78, &["file_roots: base", "is not a list of absolute paths"]);
-    site.write("minion.yaml", "file_client: near");
-    site.refuses("state.apply", 78, &["neither local nor remote"]);
+
+    // `mine.get` works without masters, but fails if masters are configured and `--local` bypasses
+    // them.
+    sandbox.call("state.apply x.mine");
+    sandbox.refuses("--master m1 --local state.apply x.mine", 1, &["x/mine.sls:1: mine.get"]);
+
+    // Mistakes in the pillar and in the configuration.
+    sandbox.write("pillar/a.sls", "a: 1\nb: {{ nothing }}");
+    sandbox.refuses("state.apply a", 5, &["Pillar failed to render: a.sls:2: "]);
+    sandbox.write("minion.yaml", "file_roots: {base: [srv]}");
+    sandbox.refuses("state.apply", 78, &["file_roots: base", "is not a list of absolute paths"]);
+    sandbox.write("minion.yaml", "file_client: near");
+    sandbox.refuses("state.apply", 78, &["neither local nor remote"]);
 }
 
 #[test]
 fn a_second_run_is_refused_or_waits() {
-    let site =
+    let sandbox =
         Site::new(&[("salt/gated.sls", GATED), ("salt/next.sls", "echo next >> TMP/log: cmd.run")]);
-    let first = site.start_gated();
-    let queued = site.start("state.apply next queue=True");
+    let first = sandbox.start_gated();
+    let queued = sandbox.start("state.apply next queue=True");
     let holder = format!("is running as PID {}, at state 2 of 3: cmd.run 'second'", first.id());
-    assert!(site.call("state.running")[0].to_string().contains(&holder));
+    assert!(sandbox.call("state.running")[0].to_string().contains(&holder));
 
-    site.refuses("state.apply next", 1, &[&holder, "pass queue=True to wait for it"]);
-    site.call("state.single test.nop x concurrent=True");
-    site.write("gate", "");
+    sandbox.refuses("state.apply next", 1, &[&holder, "pass queue=True to wait for it"]);
+    sandbox.call("state.single test.nop x concurrent=True");
+    sandbox.write("gate", "");
     assert_eq!([ended(first).0, ended(queued).0], [Some(0); 2]);
     assert_eq!(
-        (site.read("log").as_str(), site.call("state.running")),
+        (sandbox.read("log").as_str(), sandbox.call("state.running")),
         ("first\nthird\nnext\n", json!([]))
     );
 }
@@ -286,54 +313,56 @@ fn a_second_run_is_refused_or_waits() {
 #[test]
 fn a_killed_run_starts_no_further_state_and_the_next_one_goes_on() {
     for (signal, code) in [(Signal::KILL, None), (Signal::INT, Some(130))] {
-        let site = Site::new(&[("salt/gated.sls", GATED)]);
-        let run = site.start_gated();
+        let sandbox = Site::new(&[("salt/gated.sls", GATED)]);
+        let run = sandbox.start_gated();
         kill_process(Pid::from_child(&run), signal).expect("ours");
-        assert_eq!((ended(run).0, site.read("log").as_str()), (code, "first\n"));
-        site.write("gate", "");
-        site.call("state.apply gated");
-        assert_eq!(site.read("log"), "first\nthird\n");
+        assert_eq!((ended(run).0, sandbox.read("log").as_str()), (code, "first\n"));
+        sandbox.write("gate", "");
+        sandbox.call("state.apply gated");
+        assert_eq!(sandbox.read("log"), "first\nthird\n");
     }
 }
 
 #[test]
 fn a_signal_ends_a_run_that_is_busy_in_a_template() {
-    // Each step is a call of ours, so that the limit of steps is far away.
+    // Each iteration does its work in a built-in filter, so the template stays far below its step
+    // limit.
     let sls = "{% do salt['file.touch']('TMP/waits') %}{% for _ in range(9999) %}{% do \
                range(99999)|list|unique %}{% endfor %}";
-    let site = Site::new(&[("salt/gated.sls", sls)]);
-    let run = site.start_gated();
+    let sandbox = Site::new(&[("salt/gated.sls", sls)]);
+    let run = sandbox.start_gated();
     kill_process(Pid::from_child(&run), Signal::TERM).expect("ours");
-    assert_eq!((ended(run).0, site.call("state.running")), (Some(143), json!([])));
+    assert_eq!((ended(run).0, sandbox.call("state.running")), (Some(143), json!([])));
 }
 
 #[test]
 fn a_link_in_a_local_tree_leads_outside_only_to_a_named_target() {
-    let site = Site::new(&[
+    let sandbox = Site::new(&[
         ("salt/top.sls", "{}"),
         ("shared/motd", "hello"),
         ("shared/web.sls", "a: test.nop"),
     ]);
-    std::os::unix::fs::symlink("../shared", site.path("salt/linked")).expect("linked");
+    std::os::unix::fs::symlink("../shared", sandbox.path("salt/linked")).expect("linked");
 
     for line in ["cp.get_file_str salt://linked/motd", "state.show_sls linked.web"] {
-        let (_, value, said) = ended(site.start(line));
+        let (_, value, stderr) = ended(sandbox.start(line));
         assert!(
-            format!("{value} {said}").contains("allow its target with file_link_targets"),
-            "{line}: {value} {said}"
+            format!("{value} {stderr}").contains("allow its target with file_link_targets"),
+            "{line}: {value} {stderr}"
         );
     }
 
-    site.write("minion.yaml", &(site.read("minion.yaml") + "file_link_targets: [TMP/shared]\n"));
-    assert_eq!(site.call("cp.get_file_str salt://linked/motd"), "hello");
-    site.call("state.apply linked.web");
+    sandbox
+        .write("minion.yaml", &(sandbox.read("minion.yaml") + "file_link_targets: [TMP/shared]\n"));
+    assert_eq!(sandbox.call("cp.get_file_str salt://linked/motd"), "hello");
+    sandbox.call("state.apply linked.web");
 }
 
 #[test]
 fn conditions_that_need_no_shell_are_answered_as_a_shell_does() {
-    let site = Site::new(&[("file", "a b\n"), ("empty", ""), ("directory/x", "")]);
-    std::os::unix::fs::symlink("file", site.path("link")).expect("linked");
-    std::os::unix::fs::symlink("none", site.path("broken")).expect("linked");
+    let sandbox = Site::new(&[("file", "a b\n"), ("empty", ""), ("directory/x", "")]);
+    std::os::unix::fs::symlink("file", sandbox.path("link")).expect("linked");
+    std::os::unix::fs::symlink("none", sandbox.path("broken")).expect("linked");
 
     let forms = [
         "test -e @",
@@ -346,8 +375,9 @@ fn conditions_that_need_no_shell_are_answered_as_a_shell_does() {
         "grep -q c @",
     ];
 
+    // Build one state for each combination of condition and path. `@` is replaced by the path.
     let paths = ["file", "file/", "file/x", "empty", "directory", "link", "broken", "none", "fi*e"]
-        .map(|name| site.path(name));
+        .map(|name| sandbox.path(name));
     let lines = forms
         .iter()
         .flat_map(|form| paths.iter().map(|path| form.replace('@', &path.to_string_lossy())));
@@ -355,18 +385,20 @@ fn conditions_that_need_no_shell_are_answered_as_a_shell_does() {
         lines.chain(["which sh", "which no-such", "command -v cd"].map(String::from)).collect();
     let states: Value =
         lines.iter().map(|line| (line.clone(), json!({"test.nop": [{"onlyif": line}]}))).collect();
-    site.write("salt/a.sls", &states.to_string());
-    let comments = column(&site.call("state.apply a"), "comment");
-    for (at, line) in lines.iter().enumerate() {
-        let by_shell =
+    sandbox.write("salt/a.sls", &states.to_string());
+
+    // Each state must run exactly if `sh` finds its condition true.
+    let comments = column(&sandbox.call("state.apply a"), "comment");
+    for (index, line) in lines.iter().enumerate() {
+        let shell_succeeds =
             Command::new("sh").args(["-c", line]).output().expect("ran").status.success();
-        assert_eq!(comments[at] == "Success!", by_shell, "{line}: {}", comments[at]);
+        assert_eq!(comments[index] == "Success!", shell_succeeds, "{line}: {}", comments[index]);
     }
 }
 
 #[test]
 fn states_and_pillar_in_arguments_need_the_grant_of_any_command() {
-    for (line, brings_code) in [
+    for (line, can_inject_code) in [
         ("state.apply web test=True", false),
         ("state.apply web pillar={}", true),
         ("state.show_top base base {}", true),
@@ -389,8 +421,9 @@ fn states_and_pillar_in_arguments_need_the_grant_of_any_command() {
         ("mine.send x mine_function=grains.setval role 'x; id'", true),
         ("grains.get 'a:b c'", false),
     ] {
-        let words = shlex::split(line).expect("words");
-        let nested = Invocation::from_words(&words[0], &words[1..]).expect("a call").nested();
-        assert_eq!(nested.iter().any(|call| call.function == "cmd.run"), brings_code, "{line}");
+        let arguments = shlex::split(line).expect("words");
+        let nested =
+            Invocation::from_words(&arguments[0], &arguments[1..]).expect("a call").nested();
+        assert_eq!(nested.iter().any(|call| call.function == "cmd.run"), can_inject_code, "{line}");
     }
 }

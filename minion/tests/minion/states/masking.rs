@@ -1,4 +1,4 @@
-//! A secret is masked in the result of every state that writes text into a file.
+//! Tests that a secret is masked in the result of every state that writes text into a file.
 
 use super::command::Site;
 use proptest::prelude::*;
@@ -8,12 +8,12 @@ use saltern_sls::secrets::Secrets;
 use saltern_wire::Value;
 use serde_json::json;
 
-/// The parameters by which a state takes text for a file.
+/// The names of the parameters through which states receive text to write into a file.
 const TEXT_PARAMETERS: [&str; 7] =
     ["contents", "content", "text", "repl", "dataset", "key_values", "sections"];
 
-/// Returns the arguments, one set for each way of writing, with which `function` writes `secret`
-/// into an existing file.
+/// Returns argument sets that make the state `function` write `secret` into an existing file, one
+/// set for each way of writing.
 fn writing(function: &str, secret: &str) -> Vec<Value> {
     match function {
         "file.managed" => {
@@ -45,14 +45,26 @@ fn writing(function: &str, secret: &str) -> Vec<Value> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 6, max_shrink_iters: 0, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig {
+        cases: 6,
+        max_shrink_iters: 0,
+        ..ProptestConfig::default()
+    })]
 
     #[test]
     fn no_state_shows_a_secret(
-        parts in prop::collection::vec(("[A-Z][a-z0-9]{8,12}", r#"[ '"\\%&<#:=\t\x1b\u{a0}é€😀-]{1,3}"#), 2..12),
+        parts in prop::collection::vec(
+            ("[A-Z][a-z0-9]{8,12}", r#"[ '"\\%&<#:=\t\x1b\u{a0}é€😀-]{1,3}"#),
+            2..12,
+        ),
     ) {
-        let secret = parts.iter().map(|(word, special)| format!("{word}{special}")).collect::<String>() + "Final9Word";
-        let site = Site::new(&[]);
+        // The secret alternates words with characters that serializers escape.
+        let secret =
+            parts.iter().map(|(word, special)| format!("{word}{special}")).collect::<String>()
+                + "Final9Word";
+
+        // Build an SLS in which every state that takes text writes the secret to its own file.
+        let sandbox = Site::new(&[]);
         let mut states = serde_json::Map::new();
         let takes_text = |state: &&saltern_minion::modules::State| {
             state.parameters.iter().any(|parameter| TEXT_PARAMETERS.contains(&parameter.name))
@@ -60,20 +72,31 @@ proptest! {
         for state in all_states().filter(takes_text) {
             for arguments in writing(state.name, &secret) {
                 let file = format!("out/{}", states.len());
-                site.write(&file, "[main]\nkey=old\n");
-                let arguments = arguments.as_object().into_iter().flatten().map(|(name, value)| json!({name: value}));
-                states.insert(format!("TMP/{file}"), json!({state.name: arguments.collect::<Value>()}));
+                sandbox.write(&file, "[main]\nkey=old\n");
+                let arguments: Value = arguments
+                    .as_object()
+                    .into_iter()
+                    .flatten()
+                    .map(|(name, value)| json!({name: value}))
+                    .collect();
+                states.insert(format!("TMP/{file}"), json!({state.name: arguments}));
             }
         }
-        site.write("salt/a.sls", &format!("#!json\n{}", Value::from(states)));
+        sandbox.write("salt/a.sls", &format!("#!json\n{}", Value::from(states)));
 
+        // After masking, no word of the secret may remain, in a dry run or in a real run.
         let secrets = Secrets::default();
         secrets.hide([secret.clone()]);
         for line in ["state.apply a test=True", "state.apply a"] {
-            let mut run = site.call(line);
-            prop_assert!(run.to_string().contains("Final9Word"), "the run shows nothing to mask: {run}");
+            let mut run = sandbox.call(line);
+            prop_assert!(
+                run.to_string().contains("Final9Word"),
+                "the run shows nothing to mask: {run}"
+            );
+
             secrets.mask_json(&mut run);
-            for result in run.as_object().into_iter().flat_map(|run| run.values()).map(Value::to_string) {
+            let results = run.as_object().into_iter().flat_map(|run| run.values());
+            for result in results.map(Value::to_string) {
                 prop_assert!(parts.iter().all(|(word, _)| !result.contains(word)), "{result}");
             }
         }

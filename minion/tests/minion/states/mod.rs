@@ -1,4 +1,4 @@
-//! State runs: against the recorded answers of stock Salt, and as an operator meets them.
+//! Tests of state runs, both against recorded results of stock Salt and through the command line.
 
 mod cases;
 mod command;

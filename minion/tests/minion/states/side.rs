@@ -1,5 +1,6 @@
-//! Our side of a comparison with stock Salt: answers the questions of `jepsen/salt/salt-side`, in
-//! its forms.
+//! Our side of a comparison with stock Salt. The script `jepsen/salt/salt-side` takes JSON
+//! questions, such as "render this SLS", and answers them with Salt. This module answers the same
+//! questions with our engine, in the same format.
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use saltern_minion::modules::{Context, Invocation};
@@ -17,11 +18,13 @@ use std::sync::Arc;
 
 type Answer = Result<Value, String>;
 
-/// A file of `jepsen/salt`.
+/// Returns the path of the file `name` in `jepsen/salt`.
 pub fn reference(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../jepsen/salt").join(name)
 }
 
+/// Answers a JSON `question` with our state engine, in a temporary directory. `{tmp}` represents
+/// that directory in both question and answer. An error is returned as `{"refused": message}`.
 pub fn answer(question: &Value) -> Value {
     let dir = tempfile::tempdir().expect("a directory");
     let tmp = dir.path().to_str().expect("UTF-8");
@@ -32,17 +35,16 @@ pub fn answer(question: &Value) -> Value {
     replaced(&side.answer().unwrap_or_else(refusal), tmp, "{tmp}")
 }
 
-/// Where two answers first differ; `None` if they are equal with the order of their keys, or both
-/// refusals.
+/// Describes the first difference between Salt's answer and ours, with its JSON path. The order of
+/// object keys matters. Returns `None` if the answers are equal or both are refusals.
 pub fn difference(salt: &Value, ours: &Value) -> Option<String> {
     match (salt, ours) {
         _ if is_refusal(salt) && is_refusal(ours) => None,
         (Value::Object(a), Value::Object(b)) if a.keys().eq(b.keys()) => {
             a.iter().find_map(|(key, value)| Some(format!("/{key}{}", difference(value, &b[key])?)))
         }
-        (Value::Array(a), Value::Array(b)) if a.len() == b.len() => {
-            (0..a.len()).find_map(|at| Some(format!("/{at}{}", difference(&a[at], &b[at])?)))
-        }
+        (Value::Array(a), Value::Array(b)) if a.len() == b.len() => (0..a.len())
+            .find_map(|index| Some(format!("/{index}{}", difference(&a[index], &b[index])?))),
         _ if salt == ours && !salt.is_object() => None,
         _ => Some(format!(
             "\n    Salt {:.700}\n    ours {:.700}",
@@ -56,6 +58,7 @@ pub fn is_refusal(answer: &Value) -> bool {
     answer.get("refused").is_some()
 }
 
+/// Returns the items of a JSON array, or an empty slice for any other value.
 pub fn list(value: &Value) -> &[Value] {
     value.as_array().map_or(&[], Vec::as_slice)
 }
@@ -72,11 +75,13 @@ fn said(error: impl ToString) -> String {
     error.to_string()
 }
 
-/// Maps laid over each other.
+/// Merges JSON objects, with later keys overriding earlier ones. Values that are not objects are
+/// skipped.
 fn joined(maps: &[&Value]) -> Map {
     maps.iter().filter_map(|map| map.as_object().cloned()).flatten().collect()
 }
 
+/// One JSON question, with the setup that our state engine needs to answer it.
 struct Side {
     question: Value,
     context: Context,
@@ -85,6 +90,8 @@ struct Side {
 }
 
 impl Side {
+    /// Writes the state files and pillar files of `question` into `dir`, and prepares a minion with
+    /// the reference grains.
     fn new(mut question: Value, dir: &Path) -> Self {
         if let Some(pillar) = question.get("pillar") {
             question["pillar_files"] =
@@ -120,14 +127,21 @@ impl Side {
         Engine::new(self.context.clone(), self.settings.clone(), self.dir.join("data"))
     }
 
+    /// Performs the operation that the question's `do` field names, and returns the result in the
+    /// JSON format of `salt-side`.
     fn answer(&self) -> Answer {
         let question = &self.question;
         let engine = self.engine();
         let renderer = engine.renderer().map_err(said)?;
-        let each = |asked: &str, answered: &str, one: &dyn Fn(&Value) -> Answer| {
-            Ok(
-                json!({ answered: list(&question[asked]).iter().map(|item| one(item).unwrap_or_else(refusal)).collect::<Value>() }),
-            )
+
+        // Applies `answer_item` to each item of the question's list `input_key`. The answers go
+        // under `output_key`, with a refusal for each item that fails.
+        let each = |input_key: &str, output_key: &str, answer_item: &dyn Fn(&Value) -> Answer| {
+            let answers: Value = list(&question[input_key])
+                .iter()
+                .map(|item| answer_item(item).unwrap_or_else(refusal))
+                .collect();
+            Ok(json!({ output_key: answers }))
         };
 
         match text(&question["do"]) {
@@ -156,9 +170,17 @@ impl Side {
                 let name = question["name"].as_str().unwrap_or("/etc/example");
                 let source =
                     renderer.tree().read(BASE, path).map_err(said)?.ok_or("no such file")?;
-                let own = json!({"name": name, "source": format!("salt://{path}"), "user": null, "group": null, "mode": null});
+
+                // Provide the variables that `file.managed` gives to a template.
+                let builtins = json!({
+                    "name": name,
+                    "source": format!("salt://{path}"),
+                    "user": null,
+                    "group": null,
+                    "mode": null,
+                });
                 let names = from_json(
-                    &joined(&[&own, &question["defaults"], &question["context"]]).into(),
+                    &joined(&[&builtins, &question["defaults"], &question["context"]]).into(),
                     false,
                 );
                 Ok(renderer
@@ -184,6 +206,8 @@ impl Side {
         }
     }
 
+    /// Compiles the SLS files `names` to low state. Without names, uses the SLS files that the top
+    /// file selects.
     fn low(&self, names: &[Value]) -> Answer {
         let engine = self.engine();
         let renderer = engine.renderer().map_err(said)?;
@@ -209,6 +233,8 @@ impl Side {
         ))
     }
 
+    /// Runs `state.apply` on the question's SLS files, as a dry run unless its `test` field is
+    /// `false`. Returns a summary of each state's result.
     fn apply(&self, engine: &Engine) -> Answer {
         let keywords = joined(&[
             &json!({"mods": self.question["sls"], "test": self.question["test"] != false}),
@@ -216,38 +242,44 @@ impl Side {
         let returned = engine
             .call(&Invocation { function: "state.apply".into(), arguments: Vec::new(), keywords })
             .map_err(said)?;
-        let states =
-            returned.value.as_object().ok_or_else(|| returned.value.to_string())?.iter().map(|(tag, result)| {
-                let parts: Vec<&str> = tag.split("_|-").collect();
-                let mut state =
-                    json!({"id": parts[1], "function": format!("{}.{}", parts[0], parts[3]), "name": parts[2]});
-                for key in
-                    ["result", "changes", "comment", "warnings"].into_iter().filter(|key| result.get(key).is_some())
-                {
-                    state[key] = result[key].clone();
-                }
+        let results = returned.value.as_object().ok_or_else(|| returned.value.to_string())?;
 
-                if let Some(pid) = state["changes"].get_mut("pid") {
-                    *pid = 1.into();
+        let mut states = Vec::new();
+        for (tag, result) in results {
+            // A tag has the form `module_|-id_|-name_|-function`.
+            let parts: Vec<&str> = tag.split("_|-").collect();
+            let function = format!("{}.{}", parts[0], parts[3]);
+            let mut state = json!({"id": parts[1], "function": function, "name": parts[2]});
+            for key in ["result", "changes", "comment", "warnings"] {
+                if let Some(value) = result.get(key) {
+                    state[key] = value.clone();
                 }
-                state
-            });
+            }
 
-        Ok(json!({"states": states.collect::<Value>()}))
+            // Process ids differ between runs, so use a fixed one.
+            if let Some(pid) = state["changes"].get_mut("pid") {
+                *pid = 1.into();
+            }
+            states.push(state);
+        }
+
+        Ok(json!({"states": states}))
     }
 }
 
-/// The data of a JSON text. `serde_json` makes floats of the long integers in a list, which the
-/// YAML loader keeps.
+/// Parses JSON text without rounding the large integers in a top-level list. `serde_json` turns
+/// them into floats, so they are taken from the YAML loader instead.
 fn exact(json: &str) -> data::Value {
     let rounded = from_json(&serde_json::from_str(json).expect("JSON"), false);
     let (ValueKind::Seq, Ok(as_yaml)) = (rounded.kind(), data::load(json, false)) else {
         return rounded;
     };
     let both = rounded.try_iter().expect("a list").zip(as_yaml.try_iter().expect("a list"));
-    both.map(|(item, whole)| if whole.is_integer() { whole } else { item }).collect()
+    both.map(|(item, yaml_item)| if yaml_item.is_integer() { yaml_item } else { item }).collect()
 }
 
+/// Writes `files` into `dir`, and returns the root directories of each environment. `more` is
+/// either a list of further roots for `base`, or a mapping from other environments to their roots.
 fn roots(dir: PathBuf, files: &Value, more: &Value) -> Directories {
     for (path, content) in joined(&[files]) {
         fs::create_dir_all(dir.join(&path).parent().expect("below the root")).expect("made");
@@ -261,7 +293,8 @@ fn roots(dir: PathBuf, files: &Value, more: &Value) -> Directories {
     others.chain([(BASE.into(), [vec![dir], paths(more)].concat())]).collect()
 }
 
-/// Data as the answers have it: `{"<map>": …}` where a key is no text, and so on.
+/// Converts `value` to the JSON form that answers use. Values that JSON cannot express are wrapped
+/// as `{"<float>": …}`, `{"<bytes>": …}` or, for mappings with non-string keys, `{"<map>": …}`.
 #[allow(
     clippy::wildcard_enum_match_arm,
     reason = "the kinds of values are an open enum of minijinja"
@@ -279,7 +312,9 @@ fn plain(value: &data::Value) -> Value {
             entries.iter().map(|(key, value)| (data::text(key), plain(value))).collect()
         }
         ValueKind::Map => {
-            json!({"<map>": entries.iter().map(|(key, value)| json!([plain(key), plain(value)])).collect::<Value>()})
+            let pairs: Value =
+                entries.iter().map(|(key, value)| json!([plain(key), plain(value)])).collect();
+            json!({"<map>": pairs})
         }
         _ => to_json(value),
     }

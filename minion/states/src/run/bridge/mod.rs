@@ -1,9 +1,13 @@
-//! The minion's end of the bridge: what is not built in goes to stock Salt, and Salt's questions
-//! come back to this run.
+//! The minion's end of the bridge to stock Salt.
 //!
-//! **Invariants.** Without `salt_bridge: true` no Python starts. Salt sees the files, grains and
-//! pillar of this run and no others. Own modules come from `base` and from the environments that
-//! the run uses: the right to push to another one reaches no host.
+//! Functions and states that Saltern does not implement are forwarded to a Python process that runs
+//! stock Salt. While that process works, it calls back into the current run to get files and to run
+//! built-in functions.
+//!
+//! **Invariants.** No Python process starts unless `salt_bridge: true` is set. Salt sees only the
+//! files, grains and pillar of the current run. Custom modules are loaded only from `base` and from
+//! the environments that the run uses, so permission to push to any other environment does not
+//! allow running code on a host.
 
 mod state;
 mod sync;
@@ -18,18 +22,21 @@ use std::path::{Path, PathBuf};
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
 
-/// What one call keeps for the bridge.
+/// The state of the bridge to stock Salt during one function call.
 #[derive(Default)]
 pub(super) struct Bridged {
     data_dir: PathBuf,
+    /// The connection to the Salt process. `None` before the first request, during a request, and
+    /// after new custom modules have been found.
     bridge: RefCell<Option<Bridge>>,
-    /// The Python of the tree, and the environments in which it was looked for.
+    /// The custom Python modules (`_modules`, `_states` and so on) found in the file tree.
     own: RefCell<OwnPython>,
+    /// The environments that have already been searched for custom Python modules.
     environments: RefCell<Vec<String>>,
     progress: RefCell<state::Progress>,
 }
 
-/// Answers Salt during one request.
+/// The handler for the callbacks that the Salt process makes during one request.
 struct Answers<'a> {
     sources: &'a Sources,
     files: Arc<dyn Tree>,
@@ -43,23 +50,31 @@ impl Bridged {
 }
 
 impl Sources {
-    /// The sources of this thread's engine, if it has the bridge.
+    /// Returns the run context of this thread's engine, or `None` if the thread has no engine or
+    /// the bridge to stock Salt is disabled.
     pub(super) fn with_bridge() -> Option<Rc<Self>> {
         SOURCES.with_borrow(Weak::upgrade).filter(|sources| sources.settings.salt.bridge)
     }
 
-    /// Runs a function of a template if the tree's `_modules` define it, be it built in or not.
+    /// Runs a function that a template calls, if the file tree's `_modules` directory defines it.
+    /// Such a custom function takes precedence over a built-in function of the same name.
+    ///
+    /// Returns `None` if there is no such custom function. The inner result is an error if the
+    /// function fails or the bridge to stock Salt is disabled.
     pub(super) fn call_own(call: &Invocation) -> Option<Result<Returned, saltern_sls::Error>> {
         let sources = SOURCES.with_borrow(Weak::upgrade)?;
-        let place = sources.own_python().ok()?.functions.get(&call.function)?.clone();
+        let definition = sources.own_python().ok()?.functions.get(&call.function)?.clone();
         Some(match sources.call_salt(call) {
             Some(result) => result.map_err(saltern_sls::Error::other),
-            None => Err(place.needs_bridge("the tree's own version")),
+            None => Err(definition.needs_bridge("the tree's own version")),
         })
     }
 
-    /// Whether a state module is Salt's or the tree's. Which of those react to `watch` shows only
-    /// when they are loaded.
+    /// Returns whether states of `module` may react to `watch` through Python code.
+    ///
+    /// This is true for every module that is not built in, because stock Salt must load a module to
+    /// find out whether it has a `mod_watch`. For a built-in module, it is true only if the file
+    /// tree defines a custom `mod_watch`.
     pub(super) fn may_react(&self, module: &str) -> bool {
         !modules::all_states().any(|state| state.name.split('.').next() == Some(module))
             || self
@@ -67,15 +82,16 @@ impl Sources {
                 .is_ok_and(|own| own.states.contains_key(&format!("{module}.mod_watch")))
     }
 
-    /// The Python that the tree brings along.
+    /// Returns the custom Python modules in `base` and in the environments of this run, loading
+    /// them on first use.
     pub(super) fn own_python(&self) -> Result<Ref<'_, OwnPython>, FunctionError> {
         self.load_python(BASE)?;
-        // `saltutil.sync_*` may name several.
+        // The `saltenv` of `saltutil.sync_*` may be a comma-separated list.
         self.environment().split(',').try_for_each(|environment| self.load_python(environment))?;
         Ok(self.bridged.own.borrow())
     }
 
-    /// Adds the Python of an environment.
+    /// Registers the custom Python modules of `environment`, unless they are already registered.
     pub(super) fn load_python(&self, environment: &str) -> Result<(), FunctionError> {
         if self.bridged.environments.borrow().iter().any(|known| known == environment) {
             return Ok(());
@@ -92,7 +108,7 @@ impl Sources {
                     .add(&*self.files(), environment, &path)
                     .map_err(failed)?;
 
-                // A process that runs already does not have it.
+                // A Salt process that is already running has not loaded this file, so drop it.
                 self.bridged.bridge.take();
             }
         }
@@ -101,17 +117,22 @@ impl Sources {
         Ok(())
     }
 
-    /// Whether Salt has an execution function. If it cannot be asked the call is let through, and
-    /// fails with the reason.
+    /// Returns whether stock Salt can run the execution function `function`.
+    ///
+    /// Functions that need Salt's own daemons count as unavailable. If the query to Salt fails,
+    /// this returns `true`, so that the actual call fails later and reports the reason.
     pub(super) fn salt_has(&self, function: &str) -> bool {
-        let lacks = || {
+        let is_missing = || {
             self.ask_salt(&Request::Lacks { function, state: false })
                 .is_ok_and(|reason| !reason.is_null())
         };
-        !(needs_daemons(function) || lacks())
+        !(needs_daemons(function) || is_missing())
     }
 
-    /// Has Salt run an execution function; `None` if the bridge is off or cannot.
+    /// Runs an execution function in stock Salt.
+    ///
+    /// Returns `None` if the bridge is disabled, the function needs Salt's own daemons, or this
+    /// thread has no host.
     pub(super) fn call_salt(&self, call: &Invocation) -> Option<Outcomes> {
         let host = HOST
             .with_borrow(Weak::upgrade)
@@ -122,7 +143,9 @@ impl Sources {
         }))
     }
 
-    /// One request, with the pillar of the run.
+    /// Sends one request to stock Salt, with the grains and pillar of this run.
+    ///
+    /// If the run has installed software since Salt loaded its modules, Salt reloads them first.
     pub(super) fn ask_salt(&self, request: &Request<'_>) -> Result<Value, FunctionError> {
         let renderer = self.renderer()?;
         let is_stale = self.bridged.progress.borrow_mut().take_stale();
@@ -132,23 +155,27 @@ impl Sources {
         self.ask_salt_for(renderer.minion(), request)
     }
 
+    /// Sends one request to stock Salt, with the grains, pillar and options in `minion`. Starts the
+    /// Salt process if necessary.
     pub(super) fn ask_salt_for(
         &self,
         minion: &Minion,
         request: &Request<'_>,
     ) -> Result<Value, FunctionError> {
-        let answers = Answers { sources: self, files: self.files(), own: self.own_python()? };
-        let new = || {
+        let callbacks = Answers { sources: self, files: self.files(), own: self.own_python()? };
+        let new_bridge = || {
             Bridge::new(self.settings.salt.process.clone(), self.templates.context.clock.clone())
         };
-        let mut bridge = self.bridged.bridge.take().unwrap_or_else(new);
-        let answer = bridge.request(minion, request, &answers);
+        let mut bridge = self.bridged.bridge.take().unwrap_or_else(new_bridge);
+        let response = bridge.request(minion, request, &callbacks);
+
+        // The process has ended, so its successor must be sent the run's progress from the start.
         if !bridge.is_warm() {
             self.bridged.progress.borrow_mut().told = None;
         }
 
         self.bridged.bridge.replace(Some(bridge));
-        answer.map_err(failed)
+        response.map_err(failed)
     }
 }
 

@@ -1,4 +1,7 @@
-//! One state, run by stock Salt. Requisites, conditions, slots and retries stay with our engine.
+//! Runs single states in stock Salt.
+//!
+//! Only the state function runs in Salt. Saltern's engine still handles requisites, conditions,
+//! slots and retries.
 
 use crate::run::engine::{Engine, failed};
 use saltern_bridge::{Request, exact, state_report};
@@ -10,24 +13,32 @@ use saltern_wire::{Map, StateResult, Value};
 use serde_json::json;
 use std::collections::BTreeSet;
 
-/// Arguments that the engine has dealt with, and Salt would again.
+/// The state arguments that Saltern's engine handles itself. They are removed before a state goes
+/// to stock Salt, which would otherwise handle them a second time.
 const DONE_HERE: [&str; 5] = ["onlyif", "unless", "creates", "retry", "parallel"];
 
-/// What Salt's state modules may know of the run.
+/// The progress of a state run, which is shared with stock Salt's state modules.
 #[derive(Default)]
 pub(super) struct Progress {
+    /// All states of the run, as Salt's low chunks.
     lowstate: Vec<Value>,
-    /// The states that go to Salt, by [`key`].
+    /// The states that stock Salt runs, identified by [`state_key`].
     bridged: BTreeSet<[String; 3]>,
-    /// Results by tag, and how many of them the process has been told.
+    /// The tag and result of each finished state, in run order.
     results: Vec<(String, Value)>,
+    /// The number of `results` that the Salt process has received. `None` if the process has
+    /// received nothing yet, not even `lowstate`.
     pub told: Option<usize>,
-    /// Whether software was installed since Salt chose its modules.
+    /// Whether software has been installed since Salt last loaded its modules.
     stale: bool,
 }
 
 impl Engine {
-    /// Gives these states of a run to Salt, and makes sure that it starts.
+    /// Marks `states`, a subset of the run `low`, to be run by stock Salt, and checks that the Salt
+    /// process starts.
+    ///
+    /// Fails if Salt cannot be started. Also fails if `state_root` is set, because Salt would
+    /// ignore that setting and change the real root directory.
     pub(in crate::run) fn hand_to_salt(
         &self,
         low: &Low,
@@ -50,12 +61,14 @@ impl Engine {
         self.tell_progress()
     }
 
+    /// Returns whether `state` is run by stock Salt instead of a built-in function.
     pub(in crate::run) fn is_bridged(&self, state: &State) -> bool {
         self.sources.settings.salt.bridge
             && self.sources.bridged.progress.borrow().bridged.contains(&key(state))
     }
 
-    /// Takes note of the states that are done.
+    /// Records the results of newly finished states, to be sent to stock Salt with the next state.
+    /// `finished` lists all states that have finished so far.
     pub(in crate::run) fn note_for_salt(&self, finished: &[Finished]) {
         if !self.sources.settings.salt.bridge {
             return;
@@ -63,7 +76,7 @@ impl Engine {
 
         let mut progress = self.sources.bridged.progress.borrow_mut();
 
-        // Under a plan the real run follows one that only looked.
+        // The list shrinks when a plan is applied: the real run starts over after the dry run.
         if finished.len() < progress.results.len() {
             (progress.results, progress.told) = (Vec::new(), None);
         }
@@ -71,30 +84,42 @@ impl Engine {
         for (number, Finished { state, report, .. }) in
             finished.iter().enumerate().skip(progress.results.len())
         {
+            // Newly installed software may make more of Salt's modules available.
             let installs = matches!(state.module.as_str(), "pkg" | "pip")
                 || state.flag("reload_modules") == Some(true);
             progress.stale |= installs && report.has_changes() && report.result.is_some();
             let result = json!({
-                "name": state.name, "result": report.result, "changes": report.changes, "comment": report.comment,
-                "__id__": state.id, "__sls__": state.sls, "__run_num__": number,
+                "name": state.name,
+                "result": report.result,
+                "changes": report.changes,
+                "comment": report.comment,
+                "__id__": state.id,
+                "__sls__": state.sls,
+                "__run_num__": number,
             });
             progress.results.push((state.tag(), result));
         }
     }
 
+    /// Runs one state function in stock Salt and returns its result.
+    ///
+    /// Fails if the request fails or if Salt's response is not a state result.
     pub(in crate::run) fn call_state_in_salt(
         &self,
         call: StateCall,
     ) -> Result<StateResult, FunctionError> {
         let StateCall { state, arguments: mut low, test, changed, .. } = call;
 
-        // Salt's file states check a new file before it replaces the old one.
-        let checks_itself =
+        // Remove the arguments that the engine handles. Two of Salt's file states keep `check_cmd`,
+        // because they run it on the new file before replacing the old one.
+        let runs_check_cmd =
             matches!(state.full_function().as_str(), "file.managed" | "file.serialize");
         low.retain(|name, _| {
-            !DONE_HERE.contains(&name.as_str()) && (name != "check_cmd" || checks_itself)
+            !DONE_HERE.contains(&name.as_str()) && (name != "check_cmd" || runs_check_cmd)
         });
 
+        // Plain JSON loses some YAML types. Send each argument that the engine has not changed in
+        // the exact encoding of its original value.
         for (name, value) in &mut low {
             if let Some(original) =
                 state.chunk.get(name).filter(|original| to_json(original) == *value)
@@ -103,16 +128,21 @@ impl Engine {
             }
         }
 
-        low.extend(low.get("umask").cloned().map(|umask| ("__umask__".into(), umask)));
+        if let Some(umask) = low.get("umask").cloned() {
+            low.insert("__umask__".into(), umask);
+        }
+
         let watch = changed.map(|changed| changed.iter().map(|other| chunk(other)).collect());
         self.tell_progress()?;
-        let answer =
+        let response =
             self.host.change(|| self.sources.ask_salt(&Request::State { low, test, watch }))?;
-        for input in answer["inputs"].as_array().into_iter().flatten() {
+
+        // Record the inputs that Salt read for this state, so that a plan's hash covers them.
+        for input in response["inputs"].as_array().into_iter().flatten() {
             self.tree.note(format!("salt {input}"), String::new);
         }
 
-        let returned = &answer["returned"];
+        let returned = &response["returned"];
         state_report(returned).ok_or_else(|| {
             failed(format!(
                 "{} gave no result of a state: {:.200}",
@@ -122,6 +152,8 @@ impl Engine {
         })
     }
 
+    /// Sends Salt the state results that it has not yet received. A new Salt process also gets the
+    /// list of all states.
     fn tell_progress(&self) -> Result<(), FunctionError> {
         let mut progress = self.sources.bridged.progress.borrow_mut();
         let running: Map = progress.results[progress.told.unwrap_or(0)..].iter().cloned().collect();
@@ -133,17 +165,19 @@ impl Engine {
 }
 
 impl Progress {
-    /// Whether Salt has to choose its modules anew.
+    /// Returns whether Salt must reload its modules, and clears the flag.
     pub(super) fn take_stale(&mut self) -> bool {
         std::mem::take(&mut self.stale)
     }
 }
 
-/// Unlike its tag, this is the same for a state and for its reaction to `listen`.
+/// Returns the module, ID and name that identify `state`. Unlike the state's tag, this key is the
+/// same for a state and for its reaction to `listen`.
 fn key(state: &State) -> [String; 3] {
     [state.module.clone(), text(&state.chunk["__id__"]), state.name.clone()]
 }
 
+/// Returns the low chunk of `state` (its arguments and metadata), encoded for stock Salt.
 fn chunk(state: &State) -> Value {
     state.chunk.iter().map(|(name, value)| (name.clone(), exact(value))).collect()
 }

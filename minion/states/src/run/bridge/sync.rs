@@ -1,7 +1,7 @@
-//! The grains of a tree's `_grains`, and `saltutil.sync_*`.
+//! Custom grains from the file tree's `_grains` directory, and `saltutil.sync_*`.
 //!
-//! Modules need no syncing: every call takes them from its revision. Grains do, because targets and
-//! pillar need them on masters.
+//! Custom modules need no syncing, because every call loads them from its own revision of the
+//! files. Custom grains do, because the masters need them for targeting and for pillar.
 
 use crate::run::engine::{Engine, Site, Sources, failed};
 use crate::settings::StateSettings;
@@ -17,24 +17,30 @@ use saltern_wire::{Map, Value};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// In the data directory: a digest of each file of the tree's Python at the last sync.
+/// The name of the file in the data directory that holds the digest of each custom Python file, as
+/// of the last `saltutil.sync_*`.
 const SYNCED: &str = "synced";
 
 impl Engine {
-    /// An engine for `call` whose grains hold those of the tree. `hold` gets what stops it.
+    /// Creates an engine for `call`. If the function is one that syncs grains, first runs the file
+    /// tree's `_grains` modules, so that the engine has the current custom grains.
+    ///
+    /// `register_stopper` receives the handle that cancels the engine. It is called a second time
+    /// if the grains changed and the engine had to be replaced.
     pub(in crate::run) fn with_tree_grains(
         mut context: Context,
         settings: StateSettings,
         site: Site,
         call: &Invocation,
-        hold: impl Fn(Stopper),
+        register_stopper: impl Fn(Stopper),
     ) -> Result<Self, FunctionError> {
         let engine = Self::at(context.clone(), settings.clone(), site.clone());
-        hold(engine.host.stopper());
+        register_stopper(engine.host.stopper());
         if !catalog::syncs_grains(&call.function) {
             return Ok(engine);
         }
 
+        // Look for custom grains in the environment that the call names, if any.
         let args = catalog::parameters_of(&call.function)
             .and_then(|parameters| Args::bind(parameters, &call.arguments, &call.keywords).ok());
         let environment = args.and_then(|args| args.text("saltenv").ok()?);
@@ -43,34 +49,44 @@ impl Engine {
             .options
             .borrow_mut()
             .extend(environment.map(|name| ("saltenv".into(), name.into())));
+
         let Some(grains) = engine.sources.sync_grains()? else { return Ok(engine) };
+
+        // An engine's grains are fixed, so changed grains need a new engine.
         context.grains = Arc::new(grains);
         drop(engine);
         let engine = Self::at(context, settings, site);
-        hold(engine.host.stopper());
+        register_stopper(engine.host.stopper());
         Ok(engine)
     }
 }
 
 impl Sources {
-    /// `saltutil.sync_KIND`: names what has changed since it was last called.
+    /// Implements `saltutil.sync_<kind>`: returns the names of the custom modules that changed
+    /// since the last sync. For the kind `all`, returns a map from each kind to its names.
+    ///
+    /// Fails if an environment does not exist, if there are custom modules but the bridge to stock
+    /// Salt is disabled, or if a file cannot be read or written.
     pub(in crate::run) fn sync(&self, kind: &str) -> Outcomes {
-        let named = self.environment();
+        let requested = self.environment();
         let known = self.files().environments();
         if let Some(environment) =
-            named.split(',').find(|name| *name != BASE && !known.iter().any(|one| one == name))
+            requested.split(',').find(|name| *name != BASE && !known.iter().any(|one| one == name))
         {
             return Err(failed(format!(
                 "there is no environment '{environment}': name one of {known:?}"
             )));
         }
 
-        let own = self.own_python()?;
+        let custom_python = self.own_python()?;
         let mut synced = self.dir().map(SYNCED).unwrap_or_default();
         let mut changed = Map::new();
+
+        // The directories are named after their kind, with a leading underscore.
         for dir in OwnPython::DIRS.into_iter().filter(|dir| kind == "all" || dir[1..] == *kind) {
+            // If several environments have the same path, the last one wins. Forget deleted files.
             let latest: BTreeMap<_, _> =
-                own.files.iter().map(|(environment, path)| (path, environment)).collect();
+                custom_python.files.iter().map(|(environment, path)| (path, environment)).collect();
             synced.retain(|path, _| !path.starts_with(dir) || latest.contains_key(&path));
 
             let mut names = Vec::new();
@@ -97,63 +113,76 @@ impl Sources {
         Ok(changed.shift_remove(kind).unwrap_or(changed.into()).into())
     }
 
-    /// All grains, if those of the tree are not the ones that this call began with. By then the
-    /// masters have them.
+    /// Runs the file tree's `_grains` modules and reports changed custom grains to the masters.
+    ///
+    /// Returns the minion's complete grains if the custom grains differ from the ones that this
+    /// call started with. Returns `None` if nothing changed.
     fn sync_grains(&self) -> Result<Option<Map>, FunctionError> {
         let context = &self.templates.context;
         let salt = &self.settings.salt;
-        let kept = self.dir().map(grains::OF_TREE).unwrap_or_default();
-        let module = if salt.bridge { self.own_python()?.grains() } else { None };
-        if module.is_none() && kept.is_empty() {
+        let stored = self.dir().map(grains::OF_TREE).unwrap_or_default();
+        let first_module = if salt.bridge { self.own_python()?.grains() } else { None };
+        if first_module.is_none() && stored.is_empty() {
             return Ok(None);
         }
 
         let mut facts = grains::host_facts();
-        let set = self.dir().grains().unwrap_or_default();
-        let merged = |facts: &Map| grains::merged(&context.id, facts, &salt.grains, &set);
+        let assigned = self.dir().grains().unwrap_or_default();
+        let merged = |facts: &Map| grains::merged(&context.id, facts, &salt.grains, &assigned);
 
-        // A module must not see what it gave the last time: one that adds to a list would add
-        // again.
-        let found = module
+        // Run the modules without their own previous output. Otherwise a module that appends to a
+        // list would append again on every run.
+        let custom = first_module
             .map(|place| self.run_grains(&place, &merged(&facts)))
             .transpose()?
             .unwrap_or_default();
-        facts.extend(found.clone());
-        let all = merged(&facts);
+        facts.extend(custom.clone());
+        let all_grains = merged(&facts);
 
-        // An earlier run may have been killed after it kept them, and before it told the agent.
-        if found == kept && found.keys().all(|name| context.grains.get(name) == all.get(name)) {
+        // Compare with the agent's grains too. An earlier run may have been killed after storing
+        // the custom grains but before notifying the agent.
+        if custom == stored
+            && custom.keys().all(|name| context.grains.get(name) == all_grains.get(name))
+        {
             return Ok(None);
         }
 
-        self.report_grains(&found, &kept)?;
-        Ok(Some(all))
+        self.report_grains(&custom, &stored)?;
+        Ok(Some(all_grains))
     }
 
-    /// What the modules of `_grains` give. `first` is the place of one of them.
+    /// Runs the `_grains` modules in stock Salt and returns the grains that they produce.
+    ///
+    /// The modules see `known` as the existing grains. `first` is the location of one of the
+    /// modules, for error messages.
     fn run_grains(&self, first: &Place, known: &Map) -> Result<Map, FunctionError> {
         let [grains, pillar, options] = [known, &Map::new(), &*self.options.borrow()]
             .map(|map| from_json(&map.clone().into(), false));
-        let answer = self.ask_salt_for(&Minion { grains, pillar, options }, &Request::Grains);
-        Ok(answer
-            .map_err(|cause| failed(first.refuse(cause.to_string())))?
+        let response = self.ask_salt_for(&Minion { grains, pillar, options }, &Request::Grains);
+        Ok(response
+            .map_err(|reason| failed(first.refuse(reason.to_string())))?
             .as_object()
             .cloned()
             .unwrap_or_default())
     }
 
-    fn report_grains(&self, found: &Map, kept: &Map) -> Result<(), FunctionError> {
+    /// Stores the new custom grains and makes the agent report them to the masters. If the agent
+    /// fails, restores the `previous` custom grains.
+    ///
+    /// A masterless minion only stores the grains.
+    fn report_grains(&self, custom: &Map, previous: &Map) -> Result<(), FunctionError> {
         if let Some(masters) = &self.templates.masters {
-            self.keep(grains::OF_TREE, found)?;
+            self.keep(grains::OF_TREE, custom)?;
             let refresh =
                 Invocation { function: "saltutil.refresh_grains".into(), ..Invocation::default() };
-            if let Err(cause) = masters.call_agent(refresh) {
-                // So that the next run tries again.
-                return self.keep(grains::OF_TREE, kept).and(Err(failed(cause)));
+            if let Err(reason) = masters.call_agent(refresh) {
+                // Restore the old grains, so that the next run sees a change and tries again.
+                return self.keep(grains::OF_TREE, previous).and(Err(failed(reason)));
             }
         } else if self.option("master").is_null() {
-            // A user who may not write the data directory has the grains for this call.
-            let _ = self.keep(grains::OF_TREE, found);
+            // Ignore errors. A user who cannot write to the data directory still gets the grains
+            // for this call.
+            let _ = self.keep(grains::OF_TREE, custom);
         }
         Ok(())
     }
@@ -162,6 +191,7 @@ impl Sources {
         Directory::at(Arc::new(SystemDisk), &self.bridged.data_dir)
     }
 
+    /// Writes `map` to the file `name` in the data directory.
     fn keep(&self, name: &str, map: &Map) -> Result<(), FunctionError> {
         Directory::open(Arc::new(SystemDisk), &self.bridged.data_dir)
             .and_then(|dir| dir.keep_map(name, map))

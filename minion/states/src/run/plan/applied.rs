@@ -1,7 +1,9 @@
-//! What was last applied to this host, which tells drift from intended changes. It holds digests
-//! only.
+//! The record of the states that were last applied to this host.
 //!
-//! **Caveats.** It is written at the end of a run. Where it is lost, every change counts as
+//! Plans use the record to tell drift from intended changes. If a state has the same inputs as last
+//! time but would change something, the host has drifted. The record holds only digests.
+//!
+//! **Caveats.** The record is written at the end of a run. If it is lost, every change counts as
 //! intended.
 
 use super::digest::{Digest, Key};
@@ -19,37 +21,43 @@ use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
+/// The name of the record's file in the data directory.
 const FILE: &str = "states.applied";
 
-/// With more resources than this, those outside of the last run are forgotten: names with a date in
-/// them never come again.
+/// The number of recorded resources above which all resources outside the latest run are forgotten.
+/// Without a limit, names that contain a date would accumulate forever.
 const RESOURCES_MAX: usize = 20_000;
 
-/// Plans and deployments that are remembered: the newest.
+/// The maximum number of recorded plan and deployment jobs. The oldest job is dropped first.
 const JOBS_MAX: usize = 256;
 
-/// Requisites under which a state runs only for another one's sake.
+/// The requisites that make a state run only because of another state's outcome.
 const TRIGGERS: [&str; 6] =
     ["onchanges", "onchanges_any", "onfail", "onfail_any", "onfail_all", "prereq"];
 
+/// The record of the states, plans and deployments that were applied to this host.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Applied {
-    /// By module and name.
+    /// The managed resources, by the digest of their state module and name.
     resources: BTreeMap<Digest, Resource>,
-    /// The job that applied a plan, or that last deployed a scope.
+    /// The job that began or finished a plan, or that last deployed a scope. The key is a digest of
+    /// the plan's step or of the scope.
     jobs: BTreeMap<Digest, JobId>,
 }
 
-/// One file, package or service. Several states may manage it.
+/// The record of one managed resource, such as a file, package or service. Several states may
+/// manage the same resource.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 struct Resource {
-    /// What each asked for when it last succeeded, by its tag.
+    /// The inputs that each state had when it last succeeded, by the digest of the state's tag.
     states: BTreeMap<Digest, Inputs>,
-    /// The content that they left, if it is a file.
+    /// The digest of the content that the states left behind, if the resource is a file.
     content: Option<Digest>,
 }
 
 impl Applied {
+    /// Reads the record from `data_dir`. Returns an empty record if the file is missing or
+    /// unreadable.
     pub(super) fn load(data_dir: &Path) -> Self {
         std::fs::read(data_dir.join(FILE))
             .ok()
@@ -57,7 +65,8 @@ impl Applied {
             .unwrap_or_default()
     }
 
-    /// Returns once it is on the disk that `jid` has taken up `subject`.
+    /// Records `jid` as the job for `subject` (the digest of a plan's step), and returns only once
+    /// the record has been synced to disk.
     pub(super) fn note_job_durably(data_dir: &Path, subject: Digest, jid: JobId) -> io::Result<()> {
         let mut applied = Self::load(data_dir);
         applied.note_job(subject, jid);
@@ -65,7 +74,8 @@ impl Applied {
         File::open(data_dir)?.sync_all()
     }
 
-    /// Changes the record on the disk. A disk that does not take it stops no run.
+    /// Applies `change` to the record on disk. A write error is only logged, so that it does not
+    /// fail the run.
     pub(super) fn update(data_dir: &Path, change: impl FnOnce(&mut Self)) {
         let before = Self::load(data_dir);
         let mut after = before.clone();
@@ -77,17 +87,22 @@ impl Applied {
         }
     }
 
+    /// Returns the job recorded for `subject`, the digest of a plan's step or of a deployment
+    /// scope.
     pub(super) fn job(&self, subject: Digest) -> Option<JobId> {
         self.jobs.get(&subject).copied()
     }
 
+    /// Records `jid` as the job for `subject`. Drops the oldest job first if the record is full.
     pub(super) fn note_job(&mut self, subject: Digest, jid: JobId) {
-        let oldest = self.jobs.values().min().copied().filter(|_| self.jobs.len() >= JOBS_MAX);
-        self.jobs.retain(|_, held| Some(*held) != oldest);
+        if self.jobs.len() >= JOBS_MAX {
+            let oldest = self.jobs.values().min().copied();
+            self.jobs.retain(|_, recorded| Some(*recorded) != oldest);
+        }
         self.jobs.insert(subject, jid);
     }
 
-    /// Takes in the states of a real run.
+    /// Updates the record with the finished states of a real run (not a dry run).
     pub(super) fn note_run<'a>(
         &mut self,
         key: &Key,
@@ -95,9 +110,11 @@ impl Applied {
         states: impl Iterator<Item = (&'a Finished, Observed)>,
     ) {
         let mut by_resource = BTreeMap::<_, Vec<_>>::new();
-        states.for_each(|state| {
-            by_resource.entry(resource_of(key, &state.0.state)).or_default().push(state)
-        });
+        for (finished, observed) in states {
+            let resource = resource_of(key, &finished.state);
+            by_resource.entry(resource).or_default().push((finished, observed));
+        }
+
         if self.resources.len() > RESOURCES_MAX {
             self.resources.retain(|resource, _| by_resource.contains_key(resource));
         }
@@ -107,7 +124,8 @@ impl Applied {
         }
     }
 
-    /// Why a state of a plan would change something, if it would.
+    /// Classifies the change that a state in a plan would make, for example as drift or as
+    /// intended. Returns `None` if the state would change nothing.
     pub(super) fn cause(
         &self,
         key: &Key,
@@ -115,16 +133,23 @@ impl Applied {
         finished: &Finished,
         observed: &Observed,
     ) -> Option<Cause> {
-        let Finished { state, report, .. } =
-            Some(finished).filter(|finished| would_change(&finished.report))?;
+        let Finished { state, report, .. } = finished;
+        if !would_change(report) {
+            return None;
+        }
+
         let has_any = |names: &[&str]| names.iter().any(|name| state.chunk.contains_key(*name));
         if observed.reacted || has_any(&TRIGGERS) {
             return Some(Cause::Triggered);
         }
+
+        // A resource that was never applied here cannot have drifted.
         let Some(resource) = self.resources.get(&resource_of(key, state)) else {
             return Some(Cause::Intended);
         };
 
+        // The inputs are the same as last time. So the host has drifted, unless the state is an
+        // unconditional command that runs every time.
         if resource
             .states
             .get(&key.bytes(state.tag()))
@@ -134,6 +159,8 @@ impl Applied {
             return Some(if is_recurring { Cause::Recurring } else { Cause::Drift });
         }
 
+        // The inputs have changed. Check whether the change also overwrites a file that was edited
+        // since the last run.
         let replaces = matches!(state.function.as_str(), "managed" | "serialize")
             && report.changes.get("diff").is_some();
         let overwrites = replaces
@@ -141,17 +168,20 @@ impl Applied {
         Some(if overwrites { Cause::IntendedOverDrift } else { Cause::Intended })
     }
 
+    /// Replaces the record's file atomically, through a temporary file.
     fn save(&self, data_dir: &Path) -> io::Result<()> {
-        let fresh = data_dir.join(format!("{FILE}.new"));
+        let temp_path = data_dir.join(format!("{FILE}.new"));
         let mut file =
-            File::options().write(true).create(true).truncate(true).mode(0o600).open(&fresh)?;
+            File::options().write(true).create(true).truncate(true).mode(0o600).open(&temp_path)?;
         file.write_all(&rmp_serde::to_vec(self).map_err(io::Error::other)?)?;
         file.sync_data()?;
-        std::fs::rename(fresh, data_dir.join(FILE))
+        std::fs::rename(temp_path, data_dir.join(FILE))
     }
 }
 
 impl Resource {
+    /// Records the inputs of those `states` that ran and succeeded. `states` are all states of one
+    /// run that manage this resource.
     fn note(&mut self, key: &Key, host: &Host, states: &[(&Finished, Observed)]) {
         let tags: Vec<Digest> =
             states.iter().map(|(finished, _)| key.bytes(finished.state.tag())).collect();
@@ -160,13 +190,14 @@ impl Resource {
                 continue;
             }
             if report.has_changes() {
-                // What other runs asked of it was overwritten on purpose.
-                self.states.retain(|held, _| tags.contains(held));
+                // This run deliberately overwrote the work of states from other runs, so forget
+                // those states.
+                self.states.retain(|recorded, _| tags.contains(recorded));
             }
 
-            let before = self.states.insert(*tag, observed.inputs.clone());
+            let previous_inputs = self.states.insert(*tag, observed.inputs.clone());
             if state.module == "file"
-                && (report.has_changes() || before.as_ref() != Some(&observed.inputs))
+                && (report.has_changes() || previous_inputs.as_ref() != Some(&observed.inputs))
             {
                 self.content = key.file(host, &state.name);
             }
@@ -174,6 +205,7 @@ impl Resource {
     }
 }
 
+/// Returns the digest that identifies the resource that `state` manages.
 fn resource_of(key: &Key, state: &State) -> Digest {
     key.bytes(format!("{} {}", state.module, state.name))
 }

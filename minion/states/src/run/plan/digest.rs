@@ -1,22 +1,28 @@
-//! Short hashes under a key of this minion. They go into returns and onto its disk, and what they
-//! cover may be secret.
+//! Short hashes that are keyed with a secret of this minion.
+//!
+//! The digests are sent in returns and stored on the minion's disk. They are keyed because the data
+//! that they cover may be secret.
 
 use saltern_modules::Host;
 use saltern_wire::Value;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-/// Largest file of the host that is read for its digest, in bytes. Of a larger one, length and time
-/// of change will do.
+/// The size in bytes of the largest file whose content is hashed. For a larger file, the digest
+/// covers only its length and modification time.
 const READ_BYTES_MAX: u64 = 1 << 20;
 
-/// 64 bits are enough: without the key, no collision can be searched for.
+/// A keyed hash. 64 bits are enough, because nobody can search for collisions without the key.
 pub(super) type Digest = u64;
 
+/// The minion's secret key for computing digests.
 pub(super) struct Key([u8; 32]);
 
 impl Key {
-    /// Derived from the minion's identity. A host without one has no masters to hide anything from.
+    /// Derives the key from the minion's private key in `data_dir`.
+    ///
+    /// A host without a private key gets a fixed key. Such a host has no masters, so there is
+    /// nobody to hide the data from.
     pub(super) fn of_minion(data_dir: &Path) -> Self {
         let identity = std::fs::read(data_dir.join("minion.key")).unwrap_or_default();
         Self(blake3::derive_key("saltern 2026 digests of states", &identity))
@@ -27,19 +33,21 @@ impl Key {
         Digest::from_be_bytes(std::array::from_fn(|at| hash.as_bytes()[at]))
     }
 
+    /// Returns the digest of `value` as JSON text.
     pub(super) fn value(&self, value: &Value) -> Digest {
         self.bytes(value.to_string())
     }
 
-    /// Of the content of a file of the host; `None` if there is none to read.
+    /// Returns the digest of the file at `path` on the host, or `None` if the file is missing or
+    /// unreadable. A very large file is identified by its length and modification time.
     pub(super) fn file(&self, host: &Host, path: &str) -> Option<Digest> {
-        let found = host.metadata(path).ok()??;
-        if found.len() > READ_BYTES_MAX {
+        let metadata = host.metadata(path).ok()??;
+        if metadata.len() > READ_BYTES_MAX {
             return Some(self.bytes(format!(
                 "{} {}.{}",
-                found.len(),
-                found.mtime(),
-                found.mtime_nsec()
+                metadata.len(),
+                metadata.mtime(),
+                metadata.mtime_nsec()
             )));
         }
         Some(self.bytes(host.read(path).ok()??))

@@ -1,8 +1,9 @@
-//! Holds a run to its plan.
+//! Restricts a run to the changes that its plan showed.
 //!
-//! Before the first change the plan is made again, and its hashes are compared with those that the
-//! operator saw. That finds what has moved meanwhile. Each state then looks once more right before
-//! it acts, which finds what earlier states have brought about.
+//! Before the first change, the plan is made again, and its hashes are compared with those of the
+//! plan that the operator saw. This detects anything that has changed in the meantime. Each state
+//! is then checked once more right before it is applied. This detects changes caused by earlier
+//! states of the same run.
 
 use super::digest::Digest;
 use super::{Observed, Observer, would_change};
@@ -17,29 +18,31 @@ const INPUTS_MOVED: &str = "the state asks for something else than in the plan (
                             mine or a template's result)";
 const UNFORESEEN: &str = "the plan shows no change here, and now there would be one";
 
-/// What a plan says of one state.
+/// The fingerprint of one state in a plan. As text, it is four digests of 16 hex digits each.
 #[derive(Clone, Copy)]
 pub(super) struct Hash {
-    /// Which states the run has.
+    /// The digest of the tags of all states in the run.
     pub run: Digest,
-    /// Which of them this is.
+    /// The digest of this state's tag.
     pub state: Digest,
-    /// What it asks for.
+    /// The digest of this state's inputs: its arguments, source files and pillar values.
     pub wanted: Digest,
-    /// What its look found.
+    /// The digest of this state's dry-run result and of the files that it would overwrite.
     pub found: Digest,
 }
 
-/// Which states may act.
+/// The decisions on which states may make changes while a plan is applied.
 #[derive(Default)]
 pub(super) struct Guard {
-    /// By tag: what the state was like when the run began, or why it must not act.
+    /// The verdict for each state, by tag. `Ok` holds the state's observations from the start of
+    /// the run. `Err` holds the reason why the state must not change anything.
     verdicts: BTreeMap<String, Result<Observed, &'static str>>,
-    /// Names that this run has acted on.
+    /// The names of the states (such as file paths) that this run has already applied.
     touched: BTreeSet<String>,
 }
 
 impl Hash {
+    /// Parses the text form of a hash. Returns `None` if `text` is too short or not hexadecimal.
     pub(super) fn parse(text: &str) -> Option<Self> {
         let part = |at: usize| Digest::from_str_radix(text.get(at * 16..at * 16 + 16)?, 16).ok();
         Some(Self { run: part(0)?, state: part(1)?, wanted: part(2)?, found: part(3)? })
@@ -55,21 +58,21 @@ impl fmt::Display for Hash {
 }
 
 impl Guard {
-    /// Compares a plan with the same look, made now. `run` is the digest of the states that both
-    /// have.
+    /// Builds a guard by comparing the `planned` hashes with `dry_run`, a dry run that `observer`
+    /// has just recorded. `run` is the digest of the set of states, which is the same in both.
     pub(super) fn new(
         planned: &[Hash],
         run: Digest,
         observer: &Observer<'_>,
-        looked: &[Finished],
+        dry_run: &[Finished],
     ) -> Self {
         let planned: BTreeMap<Digest, &Hash> =
             planned.iter().map(|hash| (hash.state, hash)).collect();
         let verdict = |finished: &Finished| {
-            let now = observer.hash(run, finished);
-            match planned.get(&now.state) {
-                Some(then) if then.wanted != now.wanted => Err(INPUTS_MOVED),
-                Some(then) if then.found != now.found => Err(HOST_MOVED),
+            let current = observer.hash(run, finished);
+            match planned.get(&current.state) {
+                Some(in_plan) if in_plan.wanted != current.wanted => Err(INPUTS_MOVED),
+                Some(in_plan) if in_plan.found != current.found => Err(HOST_MOVED),
                 Some(_) if would_change(&finished.report) || finished.report.may_run => {
                     Ok(observer.of(&finished.state))
                 }
@@ -78,36 +81,47 @@ impl Guard {
         };
 
         Self {
-            verdicts: looked.iter().map(|it| (it.state.tag(), verdict(it))).collect(),
+            verdicts: dry_run
+                .iter()
+                .map(|checked| (checked.state.tag(), verdict(checked)))
+                .collect(),
             ..Self::default()
         }
     }
 
-    /// The result of a call that must not act, given its look of this moment; `None` if it may.
+    /// Decides whether the state in `call` may be applied, given the result and the observations of
+    /// the dry run that was just done for it.
+    ///
+    /// Returns `None` if the state may be applied. Otherwise returns the result to report instead:
+    /// `check_result` if there is nothing to change, or a failure if the plan does not allow the
+    /// change.
     pub(super) fn intercept(
         &mut self,
         call: &StateCall,
-        look: StateResult,
-        now: &Observed,
+        check_result: StateResult,
+        current: &Observed,
     ) -> Option<StateResult> {
-        if !would_change(&look) {
-            return Some(look);
+        if !would_change(&check_result) {
+            return Some(check_result);
         }
 
         let is_touched = self.touched.contains(&call.state.name);
         let reason = match self.verdicts.get(&call.state.tag()) {
             None => UNFORESEEN,
             Some(Err(reason)) => reason,
-            Some(Ok(before)) if !before.inputs.agree(&now.inputs) => INPUTS_MOVED,
+            Some(Ok(before)) if !before.inputs.agree(&current.inputs) => INPUTS_MOVED,
+            // The file's content has changed, and no earlier state of this run explains that.
             Some(Ok(before))
                 if before.overwritten.is_some()
-                    && before.overwritten != now.overwritten
+                    && before.overwritten != current.overwritten
                     && !is_touched =>
             {
                 HOST_MOVED
             }
             Some(Ok(_)) => {
-                self.touched.extend((!call.test).then(|| call.state.name.clone()));
+                if !call.test {
+                    self.touched.insert(call.state.name.clone());
+                }
                 return None;
             }
         };

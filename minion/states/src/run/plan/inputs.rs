@@ -1,5 +1,7 @@
-//! What a state asks for: its arguments, and all that its function gets from the tree and the
-//! pillar.
+//! Tracks the inputs of a state: its arguments, and everything that its function reads from the
+//! file tree and the pillar.
+//!
+//! Plans compare inputs to detect whether a state still describes the same desired result.
 
 use super::digest::{Digest, Key};
 use saltern_modules::{FunctionError, Invocation, Outcomes, Template, Tree, TreeEntry};
@@ -13,29 +15,36 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-/// A digest of each input of one state.
+/// The inputs of one state, as one digest for its arguments and one for each file or pillar value
+/// that it read.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Inputs(BTreeSet<Digest>);
 
-/// A tree that notes what it gives to state functions.
+/// A wrapper around a file tree that records the data that state functions read from it.
 pub(in crate::run) struct RecordingTree {
     tree: Rc<dyn Tree>,
     pub(super) key: Key,
-    /// Whether its files are named by their content, as those of masters are.
+    /// Whether the tree's files are named by their content hash, as files cached from the masters
+    /// are.
     is_cached: bool,
-    /// What the running function got, by its question. `None` between functions.
+    /// The digest of each piece of data that the running state function has read, keyed by a
+    /// description of the read. `None` while no state function is running.
     answers: RefCell<Option<BTreeMap<String, Digest>>>,
 }
 
 impl Inputs {
-    /// Those of a state whose function was not called.
+    /// Returns the inputs of a state whose function was not called, which are just its declared
+    /// arguments.
     pub(super) fn declared(key: &Key, state: &State) -> Self {
         let chunk =
             state.chunk.iter().map(|(name, value)| (name.clone(), to_json(value))).collect();
         Self::of_arguments(key, &chunk)
     }
 
-    /// Where a state stands, and what it waits for, is no part of what it asks for.
+    /// Returns the inputs that consist of a state's `arguments`.
+    ///
+    /// Requisites, `order` and metadata such as `__sls__` are left out, because they do not affect
+    /// the state's desired result.
     pub(super) fn of_arguments(key: &Key, arguments: &Map) -> Self {
         let matters =
             |name: &str| !name.starts_with("__") && name != "order" && !is_requisite(name);
@@ -44,8 +53,10 @@ impl Inputs {
         Self([key.bytes(serde_json::to_vec(&sorted).unwrap_or_default())].into())
     }
 
-    /// Whether both ask for the same. One may have read less: a look reads no source for a file
-    /// that it must not replace.
+    /// Returns whether two sets of inputs describe the same desired result.
+    ///
+    /// One set may be a subset of the other. For example, a dry run does not read the source of a
+    /// file that it must not replace.
     pub(super) fn agree(&self, other: &Self) -> bool {
         self.0.is_subset(&other.0) || other.0.is_subset(&self.0)
     }
@@ -56,24 +67,26 @@ impl RecordingTree {
         Self { tree, key: Key::of_minion(data_dir), is_cached, answers: RefCell::default() }
     }
 
-    /// Runs a state function, and adds what it got to `inputs`.
+    /// Runs a state function, and adds everything that it read from this tree to `inputs`.
     pub(super) fn record<T>(&self, inputs: &mut Inputs, function: impl FnOnce() -> T) -> T {
         self.answers.replace(Some(BTreeMap::new()));
         let result = function();
-        let answers = self.answers.take().unwrap_or_default();
+        let reads = self.answers.take().unwrap_or_default();
         inputs.0.extend(
-            answers.iter().map(|(question, answer)| self.key.bytes(format!("{question} {answer}"))),
+            reads.iter().map(|(question, answer)| self.key.bytes(format!("{question} {answer}"))),
         );
         result
     }
 
-    /// Counts an answer among the inputs of the running function.
-    pub(in crate::run) fn note(&self, question: String, answer: impl FnOnce() -> String) {
-        if let Some(answers) = &mut *self.answers.borrow_mut() {
-            answers.insert(question, self.key.bytes(answer()));
+    /// Records one read as an input of the running state function. `description` identifies the
+    /// read, and `content` produces the data. Does nothing if no state function is running.
+    pub(in crate::run) fn note(&self, description: String, content: impl FnOnce() -> String) {
+        if let Some(reads) = &mut *self.answers.borrow_mut() {
+            reads.insert(description, self.key.bytes(content()));
         }
     }
 
+    /// Returns the content hash of `file`, or `None` if the file cannot be read.
     fn content_id(&self, file: &Path) -> Option<String> {
         if self.is_cached {
             return Some(file.file_name()?.display().to_string());
@@ -110,11 +123,12 @@ impl Tree for RecordingTree {
             .inspect(|all| self.note(format!("list {dir}"), || format!("{all:?}")))
     }
 
-    /// Only the rendered text counts, in place of the template and of all that it read.
+    /// Renders a template. Only the rendered text is recorded as an input, not the template or the
+    /// data that the template read.
     fn render(&self, template: &Template<'_>) -> Result<String, FunctionError> {
-        let answers = self.answers.take();
+        let reads = self.answers.take();
         let text = self.tree.render(template);
-        self.answers.replace(answers);
+        self.answers.replace(reads);
         text.inspect(|text| {
             self.note(format!("file {}", template.path.unwrap_or_default()), || text.clone())
         })

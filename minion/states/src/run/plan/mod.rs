@@ -1,13 +1,16 @@
-//! Plans on this host: making one, applying one, and remembering what was applied.
+//! Makes and applies plans on this host, and records what was applied.
 //!
-//! ```text
-//!   state.plan        look at all ─▶ each state with its hash, and with its cause by the record of what was applied
-//!   state.apply_plan  the plan's hashes, from a master ─▶ look at all ─▶ guard ─▶ each state: look, then act or refuse
-//!   any real run      ─▶ the record of what was applied
-//! ```
+//! A plan is a dry run that an operator reviews and applies later.
 //!
-//! **Invariants.** Making a plan writes nothing. Under a plan, a state acts only if the plan showed
-//! it, and if it asks for and finds what it did then. A plan is applied to a host once.
+//! - `state.plan` checks all states. It returns each result with a hash, and with the cause of the
+//!   change (such as drift), which it derives from the record of earlier runs.
+//! - `state.apply_plan` fetches the plan's hashes from a master and repeats the dry run to build a
+//!   [`Guard`]. It then checks each state once more, and either applies or refuses it.
+//! - Every real run updates the record of what was applied.
+//!
+//! **Invariants.** Making a plan writes nothing. Under a plan, a state makes changes only if the
+//! plan showed them, and only if its inputs and its check result are the same as in the plan. A
+//! plan is applied to a host at most once.
 
 mod applied;
 mod digest;
@@ -33,27 +36,33 @@ use saltern_wire::{JobId, StateResult};
 use serde_json::json;
 use std::collections::BTreeMap;
 
-/// Calls the state functions of one run, and notes what they asked for and found.
+/// A wrapper around the state function calls of one run. It records the inputs of each state and
+/// the files that the state would overwrite, and enforces the plan if there is one.
 pub(super) struct Observer<'a> {
     engine: &'a Engine,
-    /// By tag.
+    /// The observations of each state's latest call, by state tag.
     states: BTreeMap<String, Observed>,
+    /// The plan to enforce, if the run applies one.
     guard: Option<Guard>,
 }
 
-/// The last call of one state's function.
+/// The observations from the latest call of one state's function.
 #[derive(Clone, Default)]
 struct Observed {
     inputs: Inputs,
-    /// Whether it was a reaction to `watch` or `listen`.
+    /// Whether the call was a reaction to `watch` or `listen`.
     reacted: bool,
-    /// The content of the files that a look would overwrite or remove: a diff may be hidden. `None`
-    /// if it found none to look at.
+    /// A digest of the current content of the files that the state would overwrite or remove. The
+    /// reported changes are not enough for this, because diffs may be hidden.
+    ///
+    /// `None` if the call was not a dry run of a `file` state, or if the file does not exist yet.
     overwritten: Option<Digest>,
 }
 
 impl Engine {
-    /// Runs states as `state.VERB` does. The error says why none ran.
+    /// Runs the states in `low` as the function `state.<verb>` does.
+    ///
+    /// Fails with a message for the user if the run is refused. No state has run in that case.
     pub(super) fn run_as(
         &self,
         verb: &str,
@@ -69,14 +78,17 @@ impl Engine {
         }
     }
 
+    /// Implements `state.plan`: does a dry run, and adds to each state's result its hash and the
+    /// cause of its change.
     fn plan(&self, low: Low, lock: Option<&RunLock>) -> Returned {
-        let states = self.digest_of(&low);
+        let run_digest = self.digest_of(&low);
         let mut observer = Observer::new(self, None);
         let (mut returned, run) = self.apply(low, lock, true, &mut observer);
+
         let applied = Applied::load(&self.data_dir);
         for finished in run.finished() {
             let entry = &mut returned.value[finished.state.tag()];
-            entry[HASH_KEY] = observer.hash(states, finished).to_string().into();
+            entry[HASH_KEY] = observer.hash(run_digest, finished).to_string().into();
             if let Some(cause) =
                 applied.cause(self.key(), &self.host, finished, &observer.of(&finished.state))
             {
@@ -87,6 +99,12 @@ impl Engine {
         returned
     }
 
+    /// Implements `state.apply_plan`: applies the states in `low`, but allows only the changes that
+    /// the plan showed.
+    ///
+    /// Succeeds without running anything if the plan was already applied here. Fails if the call is
+    /// not a job from the masters, an earlier job applied a part of the plan, the plan cannot be
+    /// fetched or recorded, or the set of states has changed.
     fn apply_plan(
         &self,
         args: &Args,
@@ -100,48 +118,58 @@ impl Engine {
             return Err("A plan is applied through the masters: use `saltern apply`".into());
         };
 
-        let [begun, done] =
+        // A plan is applied at most once. Look for an earlier job that finished or began it.
+        let [begun_key, done_key] =
             ["begun", "done"].map(|step| self.key().bytes(format!("{step} {}", id.jid)));
         let applied = Applied::load(&self.data_dir);
-        if let Some(earlier) = applied.job(done) {
+        if let Some(earlier) = applied.job(done_key) {
             return Ok(applied_before(id, earlier));
         }
-        if let Some(earlier) = applied.job(begun) {
+        if let Some(earlier) = applied.job(begun_key) {
             return Err(format!(
                 "{REFUSED}the job {earlier} has applied a part of this plan here; make a new plan"
             ));
         }
+
+        // Fetch the plan's hashes, and check that the plan covers the same set of states.
         let Answer::Plan(planned) =
-            masters.ask(Call::Plan(id)).map_err(|cause| format!("{REFUSED}{cause}"))?
+            masters.ask(Call::Plan(id)).map_err(|reason| format!("{REFUSED}{reason}"))?
         else {
             return Err("the master gave an answer to another question".into());
         };
 
         let planned: Vec<Hash> = planned.iter().filter_map(|text| Hash::parse(text)).collect();
-        let states = self.digest_of(&low);
+        let run_digest = self.digest_of(&low);
         let mut observer = Observer::new(self, None);
 
-        if planned.iter().any(|hash| hash.run != states) {
+        if planned.iter().any(|hash| hash.run != run_digest) {
             return Err(format!(
                 "{REFUSED}the tree now gives this minion other states than in the plan; \
                  make a new plan"
             ));
         }
 
-        let (_, looked) = self.apply(low.clone(), lock, true, &mut observer);
-        let guard = Guard::new(&planned, states, &observer, looked.finished());
-        Applied::note_job_durably(&self.data_dir, begun, jid)
+        // Repeat the dry run and compare it with the plan, to decide which states may make changes.
+        let (_, dry_run) = self.apply(low.clone(), lock, true, &mut observer);
+        let guard = Guard::new(&planned, run_digest, &observer, dry_run.finished());
+
+        // Record the start before the first change, so that a crash cannot lead to a second
+        // attempt.
+        Applied::note_job_durably(&self.data_dir, begun_key, jid)
             .map_err(|error| format!("{REFUSED}this minion cannot record the plan: {error}"))?;
         let returned = self.apply_and_remember(low, lock, Some(guard));
         if returned.retcode == 0 && !self.host.is_stopped() {
-            Applied::update(&self.data_dir, |applied| applied.note_job(done, jid));
+            Applied::update(&self.data_dir, |applied| applied.note_job(done_key, jid));
         }
 
         Ok(returned)
     }
 
-    /// Masters offer deployments in order, but one that is cut off may still offer a superseded
-    /// one.
+    /// Implements `state.deploy`: applies the states, unless a newer deployment of the same scope
+    /// has already run on this host.
+    ///
+    /// Masters offer deployments in order, but a master that is cut off from the cluster may still
+    /// offer a superseded one.
     fn deploy(&self, args: &Args, low: Low, lock: Option<&RunLock>) -> Result<Returned, String> {
         let arguments =
             DEPLOYMENT_PARAMETERS.map(|name| args.get(name).cloned().unwrap_or_default()).into();
@@ -151,19 +179,21 @@ impl Engine {
             ..Invocation::default()
         });
 
-        let subject = self.key().value(&scope.into());
+        let scope_key = self.key().value(&scope.into());
         if let Some(jid) = self.host.context.job {
             if let Some(newer) =
-                Applied::load(&self.data_dir).job(subject).filter(|last| *last > jid)
+                Applied::load(&self.data_dir).job(scope_key).filter(|last| *last > jid)
             {
                 return Err(format!("{REFUSED}the newer deployment {newer} has run here"));
             }
-            Applied::update(&self.data_dir, |applied| applied.note_job(subject, jid));
+            Applied::update(&self.data_dir, |applied| applied.note_job(scope_key, jid));
         }
 
         Ok(self.apply_and_remember(low, lock, None))
     }
 
+    /// Runs the states in `low`, restricted by `guard` if there is one. Unless the `test` option is
+    /// set, adds the run to the host's record of applied states.
     fn apply_and_remember(
         &self,
         low: Low,
@@ -183,10 +213,12 @@ impl Engine {
         returned
     }
 
+    /// Returns a digest of the tags of all states in `low`, in order.
     fn digest_of(&self, low: &Low) -> Digest {
         self.key().value(&low.states().map(|state| state.tag()).collect())
     }
 
+    /// Returns this minion's key for computing digests.
     fn key(&self) -> &Key {
         &self.tree.key
     }
@@ -197,18 +229,21 @@ impl<'a> Observer<'a> {
         Self { engine, states: BTreeMap::new(), guard }
     }
 
-    /// Whether the run is held to a plan.
+    /// Returns whether the run is restricted to the changes of a plan.
     pub(super) fn is_guarded(&self) -> bool {
         self.guard.is_some()
     }
 
-    /// Calls a state function, unless the plan forbids it.
+    /// Calls a state function. Under a plan, does a dry run first, and returns the guard's result
+    /// instead if the state has nothing to change or is not allowed to change anything.
     pub(super) fn call(&mut self, call: StateCall) -> Result<StateResult, FunctionError> {
         if self.is_guarded() {
-            let look = self.observe(StateCall { test: true, ..call.clone() })?;
-            let now = self.of(&call.state);
-            if let Some(report) =
-                self.guard.as_mut().and_then(|guard| guard.intercept(&call, look, &now))
+            let check_result = self.observe(StateCall { test: true, ..call.clone() })?;
+            let observation = self.of(&call.state);
+            if let Some(report) = self
+                .guard
+                .as_mut()
+                .and_then(|guard| guard.intercept(&call, check_result, &observation))
             {
                 return Ok(report);
             }
@@ -216,6 +251,7 @@ impl<'a> Observer<'a> {
         self.observe(call)
     }
 
+    /// Calls a state function, and records its inputs and the files that it would overwrite.
     fn observe(&mut self, call: StateCall) -> Result<StateResult, FunctionError> {
         let engine = self.engine;
         let state = call.state.clone();
@@ -228,27 +264,35 @@ impl<'a> Observer<'a> {
         Ok(report)
     }
 
-    fn overwritten(&self, state: &State, look: &StateResult) -> Option<Digest> {
+    /// Returns a digest of the current content of the files that `state` would overwrite or remove,
+    /// according to its dry run `check_result`.
+    ///
+    /// Returns `None` if `state` is not a `file` state, or if its file is new or still pending.
+    fn overwritten(&self, state: &State, check_result: &StateResult) -> Option<Digest> {
         let key = self.engine.key();
-        let changes = look.changes.as_object()?;
+        let changes = check_result.changes.as_object()?;
         let has_any = |names: &[&str]| names.iter().any(|name| changes.contains_key(*name));
         if state.module != "file" || has_any(&["newfile", "pending"]) {
             return None;
         }
 
-        let own = has_any(&["diff", "removed"]).then_some(&state.name);
-        let below =
+        // Cover the state's own path and, for a directory, each file in it that has a diff.
+        let own_path = has_any(&["diff", "removed"]).then_some(&state.name);
+        let nested_paths =
             changes.iter().filter(|(_, change)| change.get("diff").is_some()).map(|(path, _)| path);
         Some(
             key.value(
-                &own.into_iter()
-                    .chain(below)
+                &own_path
+                    .into_iter()
+                    .chain(nested_paths)
                     .filter_map(|path| key.file(&self.engine.host, path))
                     .collect(),
             ),
         )
     }
 
+    /// Returns the observations of `state`. If its function was never called, the inputs are just
+    /// its declared arguments.
     fn of(&self, state: &State) -> Observed {
         let uncalled = || Observed {
             inputs: Inputs::declared(self.engine.key(), state),
@@ -257,6 +301,7 @@ impl<'a> Observer<'a> {
         self.states.get(&state.tag()).cloned().unwrap_or_else(uncalled)
     }
 
+    /// Returns the plan hash of a finished state. `run` is the digest of the run's set of states.
     fn hash(&self, run: Digest, Finished { state, report, .. }: &Finished) -> Hash {
         let key = self.engine.key();
         let observed = self.of(state);
@@ -270,14 +315,23 @@ impl<'a> Observer<'a> {
     }
 }
 
-/// A success, so that a plan can go to a few hosts first and then to all.
+/// Returns the result for a plan that the job `by` has already applied on this host.
+///
+/// The result is a success, so that a plan can be applied to a few hosts first and then to all.
 fn applied_before(plan: PlanId, by: JobId) -> Returned {
     let comment = format!("The job {by} has applied this plan here already");
-    let entry = json!({"name": plan, "changes": {}, "result": true, "comment": comment, "__id__": "plan", "__run_num__": 0});
+    let entry = json!({
+        "name": plan,
+        "changes": {},
+        "result": true,
+        "comment": comment,
+        "__id__": "plan",
+        "__run_num__": 0,
+    });
     json!({ format!("state_|-plan_|-{plan}_|-apply_plan"): entry }).into()
 }
 
-/// Whether a look has found something to do.
-fn would_change(look: &StateResult) -> bool {
-    look.result.is_none_or(|succeeded| succeeded && look.has_changes())
+/// Returns whether the result of a dry run shows that the state would change something.
+fn would_change(check_result: &StateResult) -> bool {
+    check_result.result.is_none_or(|succeeded| succeeded && check_result.has_changes())
 }

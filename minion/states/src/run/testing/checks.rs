@@ -1,4 +1,7 @@
-//! The entries of `check` in a test file: `port.open`, `http.get`, or any execution function.
+//! The entries in the `check` section of a state test file.
+//!
+//! Each entry probes the host with `port.open`, `http.get` or any execution function. An entry with
+//! `within` is retried until it passes or that time is up.
 
 use saltern_modules::{self as modules, HostMut, Invocation, Program};
 use saltern_sls::data::from_json;
@@ -10,27 +13,31 @@ use std::fmt;
 use std::net::{TcpStream, ToSocketAddrs};
 use std::time::Duration;
 
-/// Time between two tries of a check that has `within`.
+/// The pause between two attempts of a check that has `within`.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// How long one try waits for a server.
+/// The time that one attempt of a port or HTTP check waits for the server.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// One thing that has to hold on a host.
+/// One entry of a test file's `check` section: a condition that must hold on the host.
 #[derive(Deserialize)]
 #[serde(try_from = "Map")]
 pub(super) struct Check {
     probe: Probe,
-    /// How long it may take until it holds.
+    /// The time for which a failing check is retried. Zero means a single attempt.
     within: Duration,
 }
 
+/// The way in which a check inspects the host.
 enum Probe {
     Port(Port),
     Http(Http),
+    /// A call of the execution function with this name.
     Function(String, Function),
 }
 
+/// The arguments of `port.open`, which passes if a TCP connection succeeds. The host defaults to
+/// `localhost`.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Port {
@@ -38,6 +45,8 @@ struct Port {
     host: Option<String>,
 }
 
+/// The arguments of `http.get`: the URL, the expected status (200 by default), and text that the
+/// body must contain.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Http {
@@ -46,6 +55,7 @@ struct Http {
     contains: Option<String>,
 }
 
+/// The arguments for an execution function, and the expectations about its return value.
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 struct Function {
@@ -58,11 +68,13 @@ struct Function {
 impl TryFrom<Map> for Check {
     type Error = String;
 
+    /// Parses one entry of the `check` section, which maps a single probe name to its arguments.
     fn try_from(entry: Map) -> Result<Self, String> {
         let Ok([(name, value)]) = <[_; 1]>::try_from(Vec::from_iter(entry)) else {
             return Err("a check is one name with its arguments: put a dash before each".into());
         };
 
+        // Expand the short forms, such as `port.open: 80`, to named fields.
         let mut fields = match (name.as_str(), value) {
             (_, fields @ Value::Object(_)) => fields,
             ("port.open", port) => json!({"port": port}),
@@ -72,21 +84,24 @@ impl TryFrom<Map> for Check {
             (_, argument) => json!({"args": [argument]}),
         };
 
+        // `within` applies to every kind of probe. The remaining fields belong to the probe.
         let within = fields
             .as_object_mut()
             .and_then(|fields| fields.shift_remove("within"))
             .unwrap_or(json!("0s"));
-        let span = within
+        let duration = within
             .as_str()
             .and_then(|text| text.parse::<jiff::SignedDuration>().ok()?.try_into().ok());
+
         let probe = match name.as_str() {
             "port.open" => Probe::Port(read(&name, fields)?),
             "http.get" => Probe::Http(read(&name, fields)?),
             _ => Probe::Function(name.clone(), read(&name, fields)?),
         };
+
         Ok(Self {
             probe,
-            within: span
+            within: duration
                 .ok_or_else(|| format!("{name}: within {within} is no span of time, such as 5s"))?,
         })
     }
@@ -112,7 +127,9 @@ impl fmt::Display for Check {
 }
 
 impl Check {
-    /// Tries until it holds or its time is over. The error is what the last try found.
+    /// Repeats the check until it passes or its `within` time is up.
+    ///
+    /// Fails with the error of the last attempt.
     pub(super) fn run(&self, host: &HostMut) -> Result<(), String> {
         let clock = &host.context.clock;
         let deadline = clock.monotonic().saturating_add(self.within);
@@ -123,7 +140,8 @@ impl Check {
                 Probe::Function(name, function) => function.call(name, host),
             };
 
-            // As a change, so that the next try reads the host anew.
+            // Sleep inside `change`, which makes the next attempt read the host again instead of
+            // using cached results.
             if result.is_ok()
                 || clock.monotonic() >= deadline
                 || host.change(|| host.sleep(PAUSE)).is_err()
@@ -135,6 +153,7 @@ impl Check {
 }
 
 impl Port {
+    /// Tries each address of the host until a TCP connection succeeds.
     fn connect(&self) -> std::io::Result<()> {
         let mut result = Err(std::io::ErrorKind::AddrNotAvailable.into());
         for address in (self.host.as_deref().unwrap_or("localhost"), self.port).to_socket_addrs()? {
@@ -145,6 +164,7 @@ impl Port {
 }
 
 impl Http {
+    /// Fetches the URL with `curl`, and checks the response's status and body.
     fn get(&self, host: &HostMut) -> Result<(), String> {
         let curl = Program::new("curl").args([
             "-q",
@@ -155,6 +175,7 @@ impl Http {
             "localhost,127.0.0.1,::1",
         ]);
 
+        // `-w` appends the status code to the body, on a line of its own.
         let curl = curl.args([
             "-m",
             &PATIENCE.as_secs().to_string(),
@@ -164,11 +185,11 @@ impl Http {
             &self.url,
         ]);
 
-        let printed = host
+        let stdout = host
             .query(&curl)
-            .and_then(|ran| ran.checked())
+            .and_then(|output| output.checked())
             .map_err(|failure| failure.to_string())?;
-        let (body, status) = printed.rsplit_once('\n').unwrap_or(("", &printed));
+        let (body, status) = stdout.rsplit_once('\n').unwrap_or(("", &stdout));
         if status.parse() != Ok(self.status.unwrap_or(200)) {
             return Err(format!("the status is {status}"));
         }
@@ -178,8 +199,10 @@ impl Http {
 }
 
 impl Function {
-    /// Without `equals` and `contains`, a command has to succeed, and any other function to return
-    /// something true.
+    /// Calls the execution function `name` and checks its result against `equals` and `contains`.
+    ///
+    /// Without `equals`, a command must exit with 0, and any other function must succeed and return
+    /// a truthy value.
     fn call(&self, name: &str, host: &HostMut) -> Result<(), String> {
         let call = Invocation {
             function: name.into(),
@@ -188,15 +211,15 @@ impl Function {
         };
 
         let returned = modules::call(host, &call).map_err(|failure| failure.to_string())?;
-        let holds = match &self.equals {
-            // A command prints text, where YAML reads a number.
-            Some(wanted) => returned.value == *wanted || returned.value == text(wanted),
+        let passed = match &self.equals {
+            // Compare as text too, because a command returns text where the YAML has a number.
+            Some(expected) => returned.value == *expected || returned.value == text(expected),
             None if name == "cmd.retcode" => returned.value == 0,
             None if name.starts_with("cmd.run") || name == "cmd.shell" => returned.retcode == 0,
             None => returned.retcode == 0 && from_json(&returned.value, false).is_true(),
         };
 
-        if !holds {
+        if !passed {
             return Err(format!(
                 "it returned '{}' with retcode {}",
                 text(&returned.value),
@@ -208,10 +231,11 @@ impl Function {
     }
 }
 
-fn contains(text: &str, wanted: Option<&str>) -> Result<(), String> {
-    wanted
-        .filter(|wanted| !text.contains(wanted))
-        .map_or(Ok(()), |wanted| Err(format!("the answer lacks {wanted:?}")))
+/// Fails if `expected` is given and `text` does not contain it.
+fn contains(text: &str, expected: Option<&str>) -> Result<(), String> {
+    expected
+        .filter(|expected| !text.contains(expected))
+        .map_or(Ok(()), |expected| Err(format!("the answer lacks {expected:?}")))
 }
 
 fn text(value: &Value) -> String {

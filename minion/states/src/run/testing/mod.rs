@@ -1,8 +1,10 @@
-//! Tests beside states: `nginx/init.test.yaml` says what `nginx/init.sls` renders to, and what
-//! holds after it was applied.
+//! Runs the test files that users put next to their SLS files.
 //!
-//! **Invariants.** A file that expects nothing, or has a key that is not known, fails. What is not
-//! tried is reported as such.
+//! For example, `nginx/init.test.yaml` describes the states that `nginx/init.sls` must render to,
+//! and the conditions that must hold after applying it.
+//!
+//! **Invariants.** A test file fails if it has no expectations or contains an unknown key. A test
+//! case that is not run is reported as skipped.
 
 mod checks;
 mod on_host;
@@ -22,13 +24,14 @@ use serde_json::json;
 use std::cell::RefCell;
 use std::sync::Arc;
 
-/// What a test file has in the place of `.sls`.
+/// The suffix that a test file has instead of `.sls`.
 const ENDING: &str = ".test.yaml";
 
-/// A likely slip, which must not leave a test out unnoticed.
+/// A likely misspelling of the test file suffix. Such files are reported as errors, so that no test
+/// is silently left out.
 const WRONG_ENDING: &str = ".test.yml";
 
-/// A test file.
+/// A parsed `.test.yaml` file, which tests the SLS file of the same name.
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct StateTest {
@@ -40,6 +43,7 @@ pub struct StateTest {
     check: Vec<Check>,
 }
 
+/// The `given` section of a test file: the minion ID, grains and pillar to run with.
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 struct Given {
@@ -48,28 +52,35 @@ struct Given {
     pillar: Map,
 }
 
+/// The `render` section of a test file: expectations about the rendered states.
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 struct Render {
-    /// IDs or names of states.
+    /// The IDs or names of states that must exist.
     has: Vec<String>,
+    /// The IDs or names of states that must not exist.
     lacks: Vec<String>,
+    /// The expected total number of states.
     count: Option<usize>,
 }
 
+/// The `apply` section of a test file. If it is present, the SLS must apply without failures.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Apply {
     twice: Option<Twice>,
 }
 
+/// The expectation for a second run of the SLS.
 #[derive(Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum Twice {
+    /// The second run must change nothing.
     Clean,
 }
 
-/// The result of one expectation.
+/// Builds the report for the expectation `name` in the test file `file`. An `Err` makes the case a
+/// failure, with the error as its comment.
 pub fn case(file: &str, name: impl Into<String>, result: Result<(), String>) -> TestCase {
     TestCase {
         file: file.into(),
@@ -79,19 +90,23 @@ pub fn case(file: &str, name: impl Into<String>, result: Result<(), String>) -> 
     }
 }
 
-/// The SLS that a test file stands beside.
+/// Returns the name of the SLS that the test file at `path` tests, such as `nginx` for
+/// `nginx/init.test.yaml`.
 pub fn sls_of(path: &str) -> String {
     let stem = path.strip_suffix(ENDING).or(path.strip_suffix(WRONG_ENDING)).unwrap_or(path);
     stem.strip_suffix("/init").unwrap_or(stem).replace('/', ".")
 }
 
 impl StateTest {
-    /// Whether it needs a host.
+    /// Returns whether the test applies states or inspects the host, as opposed to only rendering.
     pub fn needs_host(&self) -> bool {
         self.apply.is_some() || !self.check.is_empty()
     }
 
-    /// Runs it. Only with `on_host` is anything applied or checked.
+    /// Runs the test and returns one case for each expectation.
+    ///
+    /// If `on_host` is false, the SLS is only rendered, and the `apply` and `check` cases are
+    /// reported as skipped.
     pub fn run(
         &self,
         mut context: Context,
@@ -99,11 +114,13 @@ impl StateTest {
         site: Site,
         on_host: bool,
     ) -> Vec<TestCase> {
+        // Override the minion's ID and grains with those that the test file gives.
         context.id = self.given.id.clone().unwrap_or(context.id);
         settings.salt.grains.extend(
             self.given.grains.clone().into_iter().chain([("id".into(), json!(context.id))]),
         );
         Arc::make_mut(&mut context.grains).extend(settings.salt.grains.clone());
+
         let apply = Invocation {
             function: "state.sls".into(),
             arguments: vec![sls_of(&self.path).into()],
@@ -111,60 +128,64 @@ impl StateTest {
         };
         let stoppers = RefCell::new(Vec::new());
 
-        // Each step has an engine of its own, as each real run has.
-        let engine = || {
-            let hold = |stopper| stoppers.borrow_mut().push(stopper);
-            let engine = Engine::with_tree_grains(
+        // Each step gets a new engine, as each real run does.
+        let new_engine = || {
+            let register_stopper = |stopper| stoppers.borrow_mut().push(stopper);
+            let created = Engine::with_tree_grains(
                 context.clone(),
                 settings.clone(),
                 site.clone(),
                 &apply,
-                hold,
+                register_stopper,
             );
-
-            engine
-                .inspect(|engine| {
-                    drop(engine.sources.given_pillar.replace(self.given.pillar.clone()))
-                })
-                .map_err(|cause| cause.to_string())
+            if let Ok(created) = &created {
+                created.sources.given_pillar.replace(self.given.pillar.clone());
+            }
+            created.map_err(|reason| reason.to_string())
         };
 
-        let mut cases = match engine().and_then(|engine| engine.compile(&sls_of(&self.path))) {
+        // Render the SLS. If that fails, no other step can run.
+        let mut cases = match new_engine().and_then(|runner| runner.compile(&sls_of(&self.path))) {
             Ok(low) => self.rendered(&low),
-            Err(cause) => return vec![case(&self.path, "renders", Err(cause))],
+            Err(reason) => return vec![case(&self.path, "renders", Err(reason))],
         };
 
-        let mut step = |name: String, work: &dyn Fn(&Engine) -> Result<(), String>| {
+        // The remaining steps need a host. Without one, they are reported as skipped.
+        let mut run_step = |name: String, work: &dyn Fn(&Engine) -> Result<(), String>| {
             let skipped =
                 TestCase { result: None, ..case(&self.path, &name, Err("it needs a host".into())) };
             cases.push(if on_host {
-                case(&self.path, name, engine().and_then(|engine| work(&engine)))
+                case(&self.path, name, new_engine().and_then(|runner| work(&runner)))
             } else {
                 skipped
             });
         };
 
         if let Some(Apply { twice }) = &self.apply {
-            step("applies".into(), &|engine| complaints(engine.call(&apply), false));
+            run_step("applies".into(), &|runner| complaints(runner.call(&apply), false));
             if let Some(Twice::Clean) = twice {
-                step("a second run changes nothing".into(), &|engine| {
-                    complaints(engine.call(&apply), true)
+                run_step("a second run changes nothing".into(), &|runner| {
+                    complaints(runner.call(&apply), true)
                 });
             }
         }
 
-        self.check
-            .iter()
-            .for_each(|check| step(check.to_string(), &|engine| check.run(&engine.host)));
+        for check in &self.check {
+            run_step(check.to_string(), &|runner| check.run(&runner.host));
+        }
         cases
     }
 
+    /// Checks the rendered states in `low` against the `render` section, and returns one case for
+    /// each expectation.
     fn rendered(&self, low: &Low) -> Vec<TestCase> {
         let mut cases = vec![case(&self.path, "renders", Ok(()))];
         let Some(Render { has, lacks, count }) = &self.render else { return cases };
+
         let find = |wanted: &String| {
             low.states().find(|state| state.id == *wanted || state.name == *wanted)
         };
+
         for wanted in has {
             let result =
                 find(wanted).map(drop).ok_or_else(|| "no state has this ID or name".into());
@@ -187,7 +208,10 @@ impl StateTest {
 }
 
 impl Engine {
-    /// The paths of all test files.
+    /// Returns the paths of all test files in `environment`. This includes files with the
+    /// misspelled suffix `.test.yml` that are next to an SLS file.
+    ///
+    /// Fails if the environment's files cannot be listed.
     pub fn test_files(&self, environment: &str) -> std::io::Result<Vec<String>> {
         let paths = self.sources.files().list(environment)?;
         let has_sls = |stem: &str| paths.contains(&format!("{stem}.sls"));
@@ -210,7 +234,7 @@ impl Engine {
             .map_err(Error::other)?;
         let mut data = to_json(&data);
 
-        // `apply:` with nothing behind it is not the same as no `apply`.
+        // YAML reads an empty `apply:` as null. Treat it as an empty section, not as a missing one.
         for part in ["render", "apply"] {
             if data.get(part).is_some_and(Value::is_null) {
                 data[part] = json!({});
@@ -224,7 +248,9 @@ impl Engine {
         Ok(StateTest { path: path.into(), ..test })
     }
 
-    /// The states of an SLS, if a run of it would start.
+    /// Renders, compiles and validates the SLS `sls`, and returns its states.
+    ///
+    /// Fails with one line for each error that would prevent a real run from starting.
     fn compile(&self, sls: &str) -> Result<Low, String> {
         let renderer = self.renderer().map_err(|failure| failure.to_string())?;
         let wanted = Wanted {
@@ -239,17 +265,19 @@ impl Engine {
     }
 }
 
-/// Names the states of a run that failed, and with `clean` those that changed something.
-fn complaints(returned: Outcomes, clean: bool) -> Result<(), String> {
+/// Checks that all states of a run succeeded and, if `expect_no_changes` is set, that none changed
+/// anything. The error has one line for each offending state.
+fn complaints(returned: Outcomes, expect_no_changes: bool) -> Result<(), String> {
     let value = returned.map_err(|failure| failure.to_string())?.value;
     let states = value.as_object().ok_or_else(|| value.to_string())?.values();
-    let wrong =
-        states.filter(|state| state["result"] != true || (clean && state["changes"] != json!({})));
+    let offending = states.filter(|state| {
+        state["result"] != true || (expect_no_changes && state["changes"] != json!({}))
+    });
     let line = |state: &Value| {
         ["__source__", "__id__", "comment"]
             .map(|key| state[key].as_str().unwrap_or_default())
             .join(": ")
     };
-    let lines: Vec<String> = wrong.map(line).collect();
+    let lines: Vec<String> = offending.map(line).collect();
     if lines.is_empty() { Ok(()) } else { Err(lines.join("\n")) }
 }

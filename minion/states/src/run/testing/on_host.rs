@@ -1,5 +1,7 @@
-//! `state.check`: the checks of the test files beside some SLS, on this host as it is. A call that
-//! checks nothing fails.
+//! Implements `state.check`, which runs the `check` sections of test files against this host
+//! without applying anything.
+//!
+//! A call that finds nothing to check fails.
 
 use super::{ENDING, sls_of};
 use crate::run::engine::{Engine, failed};
@@ -7,11 +9,16 @@ use saltern_modules::{Args, FunctionError, Outcomes, Returned};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Names of SLS, by environment.
+/// The names of the SLS files to check, by environment.
 type Selection = BTreeMap<String, BTreeSet<String>>;
 
 impl Engine {
+    /// Runs the checks in the test files of the SLS named in the argument `mods`. Without `mods`,
+    /// runs those of every SLS in the highstate. The retcode is 1 if any check failed.
+    ///
+    /// Fails if a test file is missing or invalid, or if there is nothing to check.
     pub(in crate::run) fn run_checks(&self, args: &Args) -> Outcomes {
+        // `mods` may be a list, a comma-separated string, or a mix of both.
         let names: BTreeSet<String> = args
             .texts("mods")?
             .join(",")
@@ -31,11 +38,11 @@ impl Engine {
             for path in files.iter().filter(|path| names.contains(&sls_of(path))) {
                 let test = self
                     .test_file(environment, path)
-                    .map_err(|cause| failed(format!("{path}: {cause}")))?;
+                    .map_err(|reason| failed(format!("{path}: {reason}")))?;
                 for check in test.check {
                     match check.run(&self.host) {
                         Ok(()) => passed.push(format!("{path}: {check}")),
-                        Err(cause) => failures.push(format!("{path}: {check}: {cause}")),
+                        Err(reason) => failures.push(format!("{path}: {check}: {reason}")),
                     }
                 }
             }
@@ -53,6 +60,8 @@ impl Engine {
         })
     }
 
+    /// Selects the SLS files `names` in the current environment. Fails if any of them has no test
+    /// file.
     fn sls_with_tests(&self, names: BTreeSet<String>) -> Result<Selection, FunctionError> {
         let environment = self.sources.environment();
         let files = self.test_files(&environment).map_err(failed)?;
@@ -64,7 +73,8 @@ impl Engine {
         Ok([(environment, names)].into())
     }
 
-    /// With those that only include others, as the `init.sls` of most formulas does.
+    /// Selects every SLS that the highstate reaches. This includes files that only include other
+    /// files, as the `init.sls` of most formulas does.
     fn sls_of_highstate(&self, args: &Args) -> Result<Selection, FunctionError> {
         let mut selection = Selection::new();
         for (environment, sls) in self.reached(args)? {
