@@ -1,44 +1,51 @@
-//! Being asked to end: Ctrl-C, SIGTERM from `kill` or a service manager, and SIGHUP when the
-//! terminal goes away.
+//! Handles the signals that request the program to exit: SIGINT from Ctrl-C, SIGTERM from `kill` or
+//! a service manager, and SIGHUP when the terminal closes.
 //!
-//! By default each kills the process. A command that holds something (a running job, a terminal,
-//! processes, half a file, the faults of a drill) waits for [`asked_to_end`] beside its work, and
-//! drops what it holds. A program that was told to outlive its terminal (`nohup`) does.
+//! By default, each of them kills the process. Some commands must clean up first, because they hold
+//! a running job, a terminal, child processes, a partly written file or the faults of a drill. Such
+//! a command awaits [`termination_signal`] alongside its work, and then drops its resources. A
+//! process that was started with `nohup` keeps ignoring SIGHUP.
 
 use std::pin::Pin;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-/// Its terminal went away, as a shell shows it.
+/// The exit code after SIGHUP (the terminal closed), following the shell's convention of 128 plus
+/// the signal number.
 pub const EXIT_HUNG_UP: u8 = 129;
 
-/// Interrupted by Ctrl-C, as a shell shows it.
+/// The exit code after SIGINT (Ctrl-C), following the shell's convention of 128 plus the signal
+/// number.
 pub const EXIT_INTERRUPTED: u8 = 130;
 
-/// Ended by SIGTERM, as a shell shows it.
+/// The exit code after SIGTERM, following the shell's convention of 128 plus the signal number.
 pub const EXIT_TERMINATED: u8 = 143;
 
-/// Waits until this process is asked to end; the code to end with.
+/// A future that resolves to the exit code once this process receives SIGINT, SIGTERM or SIGHUP.
 pub type AskedToEnd = Pin<Box<dyn Future<Output = u8> + Send>>;
 
-/// Listens from now on: none of the signals ends the process by itself any more.
+/// Installs handlers for SIGINT, SIGTERM and SIGHUP, and returns a future that resolves to the exit
+/// code for the first of them.
+///
+/// After this call, these signals no longer kill the process. SIGHUP stays ignored if it was
+/// ignored before.
 pub fn asked_to_end() -> AskedToEnd {
-    let hung_up = if outlives_its_terminal() { None } else { signal(SignalKind::hangup()).ok() };
-    let listening = (signal(SignalKind::interrupt()), signal(SignalKind::terminate()));
+    let hangup = if outlives_its_terminal() { None } else { signal(SignalKind::hangup()).ok() };
+    let handlers = (signal(SignalKind::interrupt()), signal(SignalKind::terminate()));
     Box::pin(async move {
-        let (Ok(mut interrupt), Ok(mut terminate)) = listening else {
-            // The signals end the process by their default action.
+        let (Ok(mut interrupt), Ok(mut terminate)) = handlers else {
+            // Without handlers, the signals kill the process by their default action.
             return std::future::pending().await;
         };
 
         tokio::select! {
             _ = interrupt.recv() => EXIT_INTERRUPTED,
             _ = terminate.recv() => EXIT_TERMINATED,
-            () = came(hung_up) => EXIT_HUNG_UP,
+            () = came(hangup) => EXIT_HUNG_UP,
         }
     })
 }
 
-/// Waits for a signal; for ever if it has no handler.
+/// Waits for `signal`, or forever if it is `None`.
 async fn came(signal: Option<Signal>) {
     match signal {
         Some(mut signal) => _ = signal.recv().await,
@@ -46,12 +53,14 @@ async fn came(signal: Option<Signal>) {
     }
 }
 
-/// Whether the parent had this process ignore SIGHUP. To listen would undo that.
+/// Returns whether this process ignores SIGHUP, as under `nohup`. Installing a handler would undo
+/// that.
 fn outlives_its_terminal() -> bool {
     std::fs::read_to_string("/proc/self/status").is_ok_and(|status| ignores_hangup(&status))
 }
 
-/// Reads the mask of ignored signals, in which SIGHUP is the lowest bit.
+/// Returns whether `status`, the text of `/proc/self/status`, shows SIGHUP as ignored. SIGHUP is
+/// the lowest bit of the `SigIgn` mask.
 fn ignores_hangup(status: &str) -> bool {
     let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
     mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok())

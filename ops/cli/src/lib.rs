@@ -1,25 +1,26 @@
 //! The operator's command line: the program `saltern`.
 //!
 //! ```text
-//!   main ─▶ cli/*      one noun a file: reads arguments, asks, decides the exit code
-//!             │ asks
+//!   main ─▶ cli/*      one file per noun: parses arguments, sends requests, picks the exit code
+//!             │ requests
 //!             ▼
-//!    saltern_client    HTTP + JSON + server-sent events over a unix socket or TLS; goes on to the next master by itself
-//!             │ answers of saltern_wire::api
+//!    saltern_client    HTTP, JSON and server-sent events over a Unix socket or TLS, with failover
+//!             │ responses (saltern_wire::api)
 //!             ▼
-//!          output/*    one format a file: nested (Salt's), json, yaml, ndjson, table
+//!          output/*    one file per format: nested (Salt's), json, yaml, ndjson, table
 //! ```
 //!
-//! **Invariants.** Data goes to stdout and everything else to stderr. Every way to end has one exit
-//! code ([`cli::CliError::exit_code`]). Every write carries a request id, so that asking another
+//! Data goes to stdout and everything else goes to stderr. Every kind of failure has one exit code
+//! ([`cli::CliError::exit_code`]). Every write carries a request id, so retrying it at another
 //! master is harmless.
 //!
-//! Called by the name of one of Salt's programs it has that program's flags and output: [`compat`].
+//! When the program is invoked under the name of one of Salt's programs, it has that program's
+//! flags and output. See [`compat`].
 //!
-//! [`demo`] gives its tour on a cluster of [`saltern_lab`].
+//! [`demo`] runs a guided tour on a local cluster from [`saltern_lab`].
 //!
-//! **It refuses** to know about Raft, RocksDB or ZeroMQ: it speaks [`saltern_wire::api`] and
-//! nothing else.
+//! This crate does not deal with Raft, RocksDB or ZeroMQ. It talks to masters only through
+//! [`saltern_wire::api`].
 
 pub mod cli;
 pub mod compat;

@@ -1,5 +1,5 @@
-//! `saltern`: the operator's command line, or one of Salt's where it is called by its name.
-//! Everything is in the library, so that tests reach it.
+//! The `saltern` program. It is the operator's command line, or acts as one of Salt's programs when
+//! it is invoked under that name. The logic is in the library, so that tests can call it.
 
 use clap::Parser;
 use saltern_cli::cli::{Cli, EXIT_USAGE};
@@ -10,9 +10,9 @@ use std::sync::Arc;
 
 fn main() -> ExitCode {
     let mut arguments: Vec<std::ffi::OsString> = std::env::args_os().collect();
-    let called = arguments.first().and_then(|name| compat::of(&name.to_string_lossy()));
-    if let Some(salt_command) = called {
-        // Whatever path it was called by, its messages name Salt's program.
+    let invoked_as = arguments.first().and_then(|name| compat::of(&name.to_string_lossy()));
+    if let Some(salt_command) = invoked_as {
+        // Messages should name Salt's program, not the path by which it was invoked.
         if let Some(name) = arguments.first_mut() {
             *name = salt_command.name().into();
         }
@@ -22,8 +22,8 @@ fn main() -> ExitCode {
     let cli = match Cli::try_parse() {
         Ok(cli) => cli,
         Err(error) => {
-            // Nothing is left to tell if the terminal is gone. clap ends usage errors with 2, which
-            // means "no match" here.
+            // A failure to print cannot be reported. Do not use clap's exit code 2 for usage
+            // errors, because here 2 means "nothing matched".
             let _ = error.print();
             return ExitCode::from(if error.use_stderr() { EXIT_USAGE } else { 0 });
         }
@@ -33,6 +33,8 @@ fn main() -> ExitCode {
     run(saltern_cli::cli::main(cli, aliases, Arc::new(SystemEntropy)))
 }
 
+/// Runs `work` on a new Tokio runtime and returns its result as the exit code. Returns 71
+/// (`EX_OSERR`) if the runtime cannot be started.
 fn run(work: impl Future<Output = u8>) -> ExitCode {
     let runtime =
         match tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build() {

@@ -1,7 +1,7 @@
-//! One request over one connection, and the times it may take.
+//! Sends one HTTP request over one connection, with time limits.
 //!
-//! A connection serves one request: masters count connections, and an operator's program asks few
-//! questions. Its task ends with the [`Reply`] that holds it.
+//! Connections are not reused, because masters limit their number and an operator's program sends
+//! few requests. A connection's task ends when its [`Reply`] is dropped.
 
 use crate::AttemptError;
 use crate::server::{Server, Token};
@@ -23,35 +23,36 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream};
 use tokio_util::task::AbortOnDropHandle;
 
-/// Time to connect and to finish the TLS handshake: five round trips to the other side of the
-/// world.
+/// The time limit for connecting and finishing the TLS handshake. It allows five round trips to the
+/// other side of the world.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(1_500);
 
-/// Time until the first byte of an answer: longer than a master tries to get a proposal committed
-/// (10 s), after which it says itself that the outcome is unknown.
+/// The time limit for the first byte of a response. It is longer than the 10 s for which a master
+/// tries to commit a proposal, after which the master itself reports an unknown outcome.
 const FIRST_BYTE_TIMEOUT: Duration = Duration::from_millis(12_000);
 
 type Body = UnsyncBoxBody<Bytes, io::Error>;
 
-/// What is asked, the same at every server.
+/// An API request, which can be sent unchanged to any server.
 #[derive(Debug, Clone)]
 pub struct Ask {
-    /// GET, POST or PUT.
+    /// The HTTP method.
     pub method: Method,
-    /// Path and query, encoded.
+    /// The path and query, already percent-encoded.
     pub target: String,
-    /// JSON.
+    /// The JSON body, if any.
     pub body: Option<Bytes>,
-    /// Names a write.
+    /// The id of a write, by which the masters recognise retries. `None` for reads.
     pub request: Option<RequestId>,
-    /// The last event seen, when a stream goes on.
+    /// The id of the last received event, when resuming an event stream.
     pub last_event: Option<String>,
-    /// How long the answer is waited for, if the operator said so; a master does not begin a
-    /// request that the client gave up.
+    /// The time that the operator is willing to wait for the response, if given. A master does not
+    /// begin a request that the client has already abandoned.
     pub patience: Option<Duration>,
 }
 
-/// The beginning of an answer. Dropping it closes the connection.
+/// An HTTP response whose status has arrived and whose body is still to be read. Dropping it closes
+/// the connection.
 pub struct Reply {
     status: StatusCode,
     body: Incoming,
@@ -59,17 +60,18 @@ pub struct Reply {
 }
 
 impl Reply {
-    /// Whether the status is 2xx.
+    /// Returns whether the HTTP status is 2xx.
     pub fn is_success(&self) -> bool {
         self.status.is_success()
     }
 
-    /// The HTTP status.
+    /// Returns the HTTP status code.
     pub fn status(&self) -> u16 {
         self.status.as_u16()
     }
 
-    /// The next piece of the body, `None` at its end.
+    /// Returns the next chunk of the body, or `None` at its end. The item is an error if the
+    /// connection broke.
     pub async fn chunk(&mut self) -> Option<Result<Bytes, AttemptError>> {
         loop {
             match self.body.frame().await? {
@@ -83,40 +85,50 @@ impl Reply {
         }
     }
 
-    /// The whole body.
-    pub async fn bytes(self, bytes_max: usize, within: Duration) -> Result<Bytes, AttemptError> {
-        match tokio::time::timeout(within, Limited::new(self.body, bytes_max).collect()).await {
+    /// Reads the complete body.
+    ///
+    /// Fails if the body exceeds `bytes_max`, does not arrive within `timeout`, or is cut off.
+    pub async fn bytes(self, bytes_max: usize, timeout: Duration) -> Result<Bytes, AttemptError> {
+        match tokio::time::timeout(timeout, Limited::new(self.body, bytes_max).collect()).await {
             Ok(Ok(collected)) => Ok(collected.to_bytes()),
             Ok(Err(error)) => Err(unreachable(format!("the answer broke off: {error}"), true)),
             Err(_) => Err(unreachable(
-                format!("the answer did not end within {} s", within.as_secs()),
+                format!("the answer did not end within {} s", timeout.as_secs()),
                 true,
             )),
         }
     }
 }
 
-/// Connects to `server`, asks, and waits for the beginning of the answer.
-pub async fn send(server: &Server, ask: &Ask) -> Result<Reply, AttemptError> {
-    send_stream(server, ask, None).await
+/// Connects to `server`, sends `api_request` and waits for the response headers. An HTTP error
+/// status is returned as a normal reply.
+///
+/// Fails if the connection cannot be opened or breaks, if the response does not begin in time, or
+/// if the request cannot be encoded.
+pub async fn send(server: &Server, api_request: &Ask) -> Result<Reply, AttemptError> {
+    send_stream(server, api_request, None).await
 }
 
-/// The same with `upload` as the body. Then the caller decides how long it waits.
+/// Connects to `server`, sends `api_request` and waits for the response headers. If `upload` is
+/// set, it is streamed as the body, and the caller must limit the time to wait for the response.
+///
+/// Fails if the connection cannot be opened or breaks, if a time limit passes, or if the request
+/// cannot be encoded.
 pub(crate) async fn send_stream(
     server: &Server,
-    ask: &Ask,
+    api_request: &Ask,
     upload: Option<Body>,
 ) -> Result<Reply, AttemptError> {
     match server {
         Server::Unix(path) => {
             let stream = connected(UnixStream::connect(path)).await?;
-            exchange(stream, ask, upload, "localhost", None, &[]).await
+            exchange(stream, api_request, upload, "localhost", None, &[]).await
         }
         Server::UnixWith { path, token, authorities } => {
             let stream = connected(UnixStream::connect(path)).await?;
             exchange(
                 stream,
-                ask,
+                api_request,
                 upload,
                 "localhost",
                 token.as_ref().map(Token::bearer),
@@ -134,16 +146,19 @@ pub(crate) async fn send_stream(
                 connector.connect(name, stream).await
             };
             let stream = connected(open).await?;
+
+            // Instead of the token, send a proof of it that is valid only in this TLS session.
             let exported = stream.get_ref().1.export_keying_material([0; 32], EXPORTER_LABEL, None);
             let binding =
                 ChannelBinding(exported.map_err(|error| unreachable(error.to_string(), false))?);
             let proof = token.as_ref().map(|token| token.header(&binding));
-            exchange(stream, ask, upload, &address.to_string(), proof, &[]).await
+            exchange(stream, api_request, upload, &address.to_string(), proof, &[]).await
         }
     }
 }
 
-/// Waits for a connection as long as one is worth waiting for.
+/// Awaits the connection attempt `open`. Fails if it returns an error or takes longer than
+/// `CONNECT_TIMEOUT`.
 async fn connected<S>(open: impl Future<Output = io::Result<S>>) -> Result<S, AttemptError> {
     match tokio::time::timeout(CONNECT_TIMEOUT, open).await {
         Ok(Ok(stream)) => Ok(stream),
@@ -159,9 +174,11 @@ async fn connected<S>(open: impl Future<Output = io::Result<S>>) -> Result<S, At
     }
 }
 
+/// Sends `api_request` over the open `stream` and waits for the response headers. `upload`, if set,
+/// replaces the JSON body and removes the time limit.
 async fn exchange<S>(
     stream: S,
-    ask: &Ask,
+    api_request: &Ask,
     upload: Option<Body>,
     host: &str,
     authorization: Option<String>,
@@ -170,17 +187,20 @@ async fn exchange<S>(
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
-    let within = if upload.is_some() { Duration::MAX } else { FIRST_BYTE_TIMEOUT };
-    let request = request(ask, host, authorization, authorities)?
+    let timeout = if upload.is_some() { Duration::MAX } else { FIRST_BYTE_TIMEOUT };
+    let request = request(api_request, host, authorization, authorities)?
         .map(|json| upload.unwrap_or_else(|| json.map_err(io::Error::other).boxed_unsync()));
+
     let handshake = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await;
     let (mut sender, connection) = handshake.map_err(|error| broken(&error, false))?;
 
-    // The connection's own error comes back to the sender as well.
+    // Drive the connection in a task. Its error can be ignored, because `send_request` reports it
+    // too.
     let connection = AbortOnDropHandle::new(tokio::spawn(async move {
         let _ = connection.await;
     }));
-    match tokio::time::timeout(within, sender.send_request(request)).await {
+
+    match tokio::time::timeout(timeout, sender.send_request(request)).await {
         Ok(Ok(response)) => {
             let (head, body) = response.into_parts();
             Ok(Reply { status: head.status, body, _connection: connection })
@@ -193,27 +213,38 @@ where
     }
 }
 
+/// Builds the HTTP request for `api_request`. `authorization` is the value of that header, and
+/// `authorities` lists the CAs of which the master must have one.
+///
+/// Fails if the target or a header value is invalid.
 fn request(
-    ask: &Ask,
+    api_request: &Ask,
     host: &str,
     authorization: Option<String>,
     authorities: &[Fingerprint],
 ) -> Result<Request<Full<Bytes>>, AttemptError> {
-    let mut builder =
-        Request::builder().method(ask.method.clone()).uri(&ask.target).header(HOST, host);
-    let accept =
-        if ask.target.contains("/events") { "text/event-stream" } else { "application/json" };
+    let mut builder = Request::builder()
+        .method(api_request.method.clone())
+        .uri(&api_request.target)
+        .header(HOST, host);
+    let accept = if api_request.target.contains("/events") {
+        "text/event-stream"
+    } else {
+        "application/json"
+    };
     builder = builder.header(ACCEPT, accept);
-    if ask.body.is_some() {
+
+    // Add the optional headers.
+    if api_request.body.is_some() {
         builder = builder.header(CONTENT_TYPE, "application/json");
     }
-    if let Some(request) = ask.request {
+    if let Some(request) = api_request.request {
         builder = builder.header(REQUEST_HEADER, request.to_string());
     }
-    if let Some(patience) = ask.patience {
+    if let Some(patience) = api_request.patience {
         builder = builder.header(DEADLINE_HEADER, patience.as_millis().max(1).to_string());
     }
-    if let Some(last_event) = &ask.last_event {
+    if let Some(last_event) = &api_request.last_event {
         builder = builder.header("last-event-id", last_event);
     }
     if !authorities.is_empty() {
@@ -221,6 +252,7 @@ fn request(
         builder = builder.header(CA_HEADER, fingerprints.join(","));
     }
 
+    // Marking the credentials as sensitive keeps them out of debug output.
     if let Some(authorization) = authorization {
         let mut value = HeaderValue::try_from(authorization).map_err(|error| {
             AttemptError::Malformed(format!("the token does not fit a header: {error}"))
@@ -229,17 +261,19 @@ fn request(
         builder = builder.header(AUTHORIZATION, value);
     }
 
-    let body = Full::new(ask.body.clone().unwrap_or_default());
-    builder
-        .body(body)
-        .map_err(|error| AttemptError::Malformed(format!("{:?} is malformed: {error}", ask.target)))
+    let body = Full::new(api_request.body.clone().unwrap_or_default());
+    builder.body(body).map_err(|error| {
+        AttemptError::Malformed(format!("{:?} is malformed: {error}", api_request.target))
+    })
 }
 
+/// Builds a connection error. `sent` is whether the request may have reached the server.
 fn unreachable(cause: String, sent: bool) -> AttemptError {
     AttemptError::Unreachable { cause, sent, forbidden: false }
 }
 
-/// hyper's errors say what happened in their source.
+/// Converts a hyper error to a connection error, including its source, which holds the details.
+/// `sent` is whether the request may have reached the server.
 fn broken(error: &hyper::Error, sent: bool) -> AttemptError {
     let mut cause = error.to_string();
     if let Some(source) = std::error::Error::source(error) {

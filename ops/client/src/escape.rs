@@ -1,4 +1,4 @@
-//! Percent-encoding of what goes into a request target (RFC 3986, section 2).
+//! Percent-encoding for the paths and queries of requests (RFC 3986, section 2).
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
@@ -10,7 +10,7 @@ pub fn segment(text: &str) -> String {
     utf8_percent_encode(text, ENCODED).to_string()
 }
 
-/// `name=value&…`.
+/// Builds the query string `name=value&…` from `parameters`, percent-encoding each name and value.
 pub fn query(parameters: &[(&str, &str)]) -> String {
     let pair = |(name, value): &(&str, &str)| format!("{}={}", segment(name), segment(value));
     parameters.iter().map(pair).collect::<Vec<_>>().join("&")

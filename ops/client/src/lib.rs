@@ -1,22 +1,24 @@
-//! Talks to whichever master answers.
+//! A client for the masters' HTTP API, which fails over between masters.
 //!
 //! ```text
-//!   Client ── get/post/put ─▶ walk: server 1 ✗ frozen · server 2 ✗ no quorum · server 3 ✓ ─▶ Answer<T>
-//!          ── events ───────▶ walk ─▶ Events: server-sent events until the stream breaks; the caller asks again
+//!   request ─▶ server 1 is frozen ─▶ server 2 has no quorum ─▶ server 3 responds ─▶ result
 //! ```
 //!
-//! A server that is silent for a while is not given up: the next one is asked in parallel, and the
-//! first answer counts.
+//! The client tries its servers in order. If a server is silent for a while, the client also sends
+//! the request to the next one, and uses the first response. An event stream stays with one server
+//! until it breaks, and the caller then opens a new one.
 //!
-//! **Invariants.** Every write carries one request id over all of its attempts, so asking the next
-//! master, or the same one again, finds the first answer instead of writing twice. Reads hand back
-//! the newest revision seen, so that another master never shows older state than the last one did.
-//! A token never crosses the network: an `https` server whose certificate was verified gets a proof
-//! of it that is good on that connection only.
+//! Failover is safe for three reasons:
+//! - Every write uses one request id for all of its attempts. A retry at any master finds the first
+//!   result instead of writing twice.
+//! - Every read sends the newest revision (log index) that the client has seen, so a master never
+//!   shows older state than the previous one did.
+//! - A token never crosses the network. After verifying an `https` server's certificate, the client
+//!   sends a proof of the token that is valid only on that connection.
 //!
-//! **It refuses** plain `http`, unbounded answers, and to call an unknown outcome a failure: if a
-//! write may have happened and no master confirmed it, the error is [`ApiErrorCode::Unknown`] with
-//! the request id that finds out.
+//! The client does not use plain `http`, and it limits the size of responses. It never reports an
+//! unknown outcome as a definite failure. If a write may have happened but no master confirmed it,
+//! the error is [`ApiErrorCode::Unknown`] and names the request id with which to find out.
 
 pub mod connect;
 mod escape;
@@ -40,88 +42,94 @@ use serde::de::DeserializeOwned;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Rounds over all servers while the last one ended with an outcome that may change at once
-/// (unknown, busy).
+/// The maximum number of rounds over all servers for one request. Another round is tried only after
+/// an error that may pass quickly (unknown outcome or busy), or if the server may be a load
+/// balancer.
 const ROUNDS_MAX: u32 = 3;
 
-/// Pause before the second round; the third waits twice as long. An election takes about this long
-/// on a LAN.
+/// The pause before the second round over all servers. The pause before the third round is twice as
+/// long. A leader election takes about this long on a LAN.
 const ROUND_PAUSE: Duration = Duration::from_millis(400);
 
-/// How long a server may be silent before the next one is asked as well. A frozen master accepts
-/// connections and says nothing.
+/// The time that a server may be silent before the request is also sent to the next server. A
+/// frozen master accepts connections but never responds.
 const HEDGE_AFTER: Duration = Duration::from_millis(2_000);
 
-/// How long silent servers are still waited for when all have been asked and one has said that
-/// nothing can be done now.
+/// The remaining time to wait for silent servers, once the request was sent to all servers and one
+/// of them has responded with an error such as "no quorum".
 const GRACE: Duration = Duration::from_millis(1_000);
 
-/// Longest answer, in bytes: the returns of one large job.
+/// The maximum size of a response body, in bytes. It must hold the returns of one large job.
 pub const ANSWER_BYTES_MAX: usize = 256 * 1024 * 1024;
 
-/// Time for a whole answer to arrive once it has begun.
+/// The time limit for receiving the rest of a response body once the response has begun.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Why nothing was answered.
+/// The reason why an API request failed, after the client has tried all servers that might help.
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
-    /// No server answered.
+    /// No server responded.
     #[error("{}", unanswered(.tried, *.connected))]
     Unreachable {
-        /// Whether a master took the question, and then did not answer it.
+        /// Whether a master may have received the request without responding.
         connected: bool,
-        /// Each server and what was wrong with it.
+        /// The address of each server that was tried, with its error message.
         tried: Vec<(String, String)>,
     },
-    /// A unix socket exists, and the system does not let this user use it.
-    #[error("this user may not use the masters' sockets:{}\nRun as root, or join the group that owns the socket.", list(.tried))]
+    /// The Unix sockets exist, but this user has no permission to connect to them.
+    #[error(
+        "this user may not use the masters' sockets:{}\n\
+         Run as root, or join the group that owns the socket.",
+        list(.tried)
+    )]
     Forbidden {
-        /// Each server and what was wrong with it.
+        /// The address of each server that was tried, with its error message.
         tried: Vec<(String, String)>,
     },
-    /// A master refused.
+    /// The request failed with an API error, or the outcome of a write is unknown.
     #[error("{failure}")]
     Refused {
-        /// What it said.
+        /// The error code and message.
         failure: ApiError,
     },
-    /// A master answered something that is not the API.
+    /// The server's response does not follow the API.
     #[error(
         "{server} does not answer as a saltern-master does: {cause}; \
          check the address, and that both sides have the same version"
     )]
     Malformed {
-        /// Which server.
+        /// The address of the server.
         server: String,
-        /// What was wrong.
+        /// The problem with the response.
         cause: String,
     },
 }
 
+/// Formats each server and its error on an indented line of its own.
 fn list(tried: &[(String, String)]) -> String {
     tried.iter().map(|(server, cause)| format!("\n  {server}: {cause}")).collect()
 }
 
-/// How one server failed one attempt.
+/// The failure of one attempt to send a request to one server.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum AttemptError {
-    /// It was not reached, or it broke off.
+    /// The server could not be reached, or the connection broke.
     Unreachable {
-        /// What was noticed.
+        /// The error message.
         cause: String,
-        /// Whether the request may have reached it.
+        /// Whether the request may have reached the server.
         sent: bool,
-        /// Whether the system refused the socket to this user.
+        /// Whether the operating system denied this user access to the socket.
         forbidden: bool,
     },
-    /// It refused.
+    /// The server responded with an API error.
     Refused(ApiError),
-    /// It is no saltern-master.
+    /// The response does not follow the API, or the request could not be encoded.
     Malformed(String),
 }
 
 impl AttemptError {
-    /// Whether asking all servers again soon may do better.
+    /// Returns whether the error is transient, so that trying all servers again soon may succeed.
     fn is_passing(&self) -> bool {
         matches!(
             self,
@@ -129,7 +137,7 @@ impl AttemptError {
         )
     }
 
-    /// Whether a write may have happened in spite of it.
+    /// Returns whether a write may have taken effect despite this error.
     fn is_unsure(&self) -> bool {
         match self {
             Self::Unreachable { sent, .. } => *sent,
@@ -139,7 +147,8 @@ impl AttemptError {
     }
 }
 
-/// Whether no other master would say otherwise.
+/// Returns whether every master would respond with the error `code`, so that trying another one is
+/// pointless.
 fn is_final(code: ApiErrorCode) -> bool {
     match code {
         ApiErrorCode::NoQuorum
@@ -155,27 +164,29 @@ fn is_final(code: ApiErrorCode) -> bool {
     }
 }
 
-/// A session of one operator with a cluster.
+/// An API client for one operator and one cluster, which fails over between the cluster's masters.
 pub struct Client {
     servers: Vec<Server>,
-    /// The server that answered last; the next walk begins there.
+    /// The index of the server that responded last. The next request tries it first.
     at: usize,
-    /// The newest revision seen.
+    /// The newest log index seen in any response. Reads send it so that they never get older state.
     revision: LogIndex,
     entropy: Arc<dyn Entropy>,
-    /// Given by the operator, to find out about a write whose outcome was unknown. Used for the
-    /// first write only.
+    /// The request id that the operator gave in order to repeat a write whose outcome was unknown.
+    /// Only the first write uses it.
     request: Option<RequestId>,
-    /// How long an answer is waited for, if the operator said so.
+    /// The time that the operator is willing to wait for a response, if given. It is sent to the
+    /// masters as a deadline.
     patience: Option<Duration>,
-    /// Whether every read is to be confirmed by a majority.
+    /// Whether every read must be confirmed as current by a majority of masters.
     consistent: bool,
     /// Whether the next connection to the same server may lead to another master.
     may_be_balanced: bool,
 }
 
 impl Client {
-    /// A client of `servers`, tried in their order.
+    /// Creates a client that tries `servers` in the given order. If `request` is set, the first
+    /// write uses it as its request id instead of a random one.
     pub fn new(
         servers: Vec<Server>,
         entropy: Arc<dyn Entropy>,
@@ -193,45 +204,50 @@ impl Client {
         }
     }
 
-    /// Tells every server from now on for how long an answer is waited for.
-    pub fn set_patience(&mut self, patience: Duration) {
-        self.patience = Some(patience);
+    /// Sets how long the caller waits for a response. Later requests send this deadline along, so
+    /// that a master does not begin a request that the caller has abandoned.
+    pub fn set_patience(&mut self, deadline: Duration) {
+        self.patience = Some(deadline);
     }
 
-    /// Asks every server from now on for answers that a majority confirms to be current.
+    /// Sets whether later reads must be confirmed as current by a majority of masters.
     pub fn set_consistent(&mut self, consistent: bool) {
         self.consistent = consistent;
     }
 
-    /// Allows that a single HTTPS server is a load balancer. The client then repeats a request,
-    /// under the same request id, after every failure that another master might not have. This
-    /// changes nothing for a client with several servers or a socket.
+    /// Treats a single HTTPS server as a possible load balancer. The client then retries a request,
+    /// with the same request id, after every failure that another master might not have. This has
+    /// no effect on a client with several servers or with a Unix socket.
     pub fn allow_balancer(&mut self) {
         self.may_be_balanced = matches!(self.servers.as_slice(), [Server::Https { .. }]);
     }
 
-    /// The server that answered last.
+    /// Returns the address of the server that responded last.
     pub fn server(&self) -> String {
         self.servers.get(self.at).map(Server::to_string).unwrap_or_default()
     }
 
-    /// How many servers there are to go to.
+    /// Returns the number of configured servers.
     pub fn servers(&self) -> usize {
         self.servers.len()
     }
 
-    /// Makes the next walk begin at another server than the last one, which broke off.
+    /// Makes the next request start with the next server. Call this when a stream from the current
+    /// server has broken.
     pub fn move_on(&mut self) {
         self.at = (self.at + 1) % self.servers.len().max(1);
     }
 
-    /// Reads `path`; `parameters` must be encoded by [`query`].
+    /// Sends a GET request for `path` and decodes the JSON response. `parameters` must be encoded
+    /// with [`query`].
+    ///
+    /// Fails if no master responds, if the response is an API error, or if it cannot be decoded.
     pub async fn get<T: DeserializeOwned>(
         &mut self,
         path: &str,
         parameters: &str,
     ) -> Result<Answer<T>, ClientError> {
-        let ask = Ask {
+        let api_request = Ask {
             method: Method::GET,
             target: self.target(path, parameters),
             body: None,
@@ -239,10 +255,14 @@ impl Client {
             last_event: None,
             patience: self.patience,
         };
-        self.exchange(&ask).await
+        self.exchange(&api_request).await
     }
 
-    /// Sends `body` to `path`, as one write.
+    /// Sends `body` as JSON to `path` in a POST request. Retries share a request id, so the write
+    /// happens at most once.
+    ///
+    /// Fails if no master responds or the response is an error. The code [`ApiErrorCode::Unknown`]
+    /// means that the write may have happened.
     pub async fn post<B: Serialize, T: DeserializeOwned>(
         &mut self,
         path: &str,
@@ -251,7 +271,11 @@ impl Client {
         self.write(Method::POST, path, body).await
     }
 
-    /// Puts `body` at `path`, as one write.
+    /// Sends `body` as JSON to `path` in a PUT request. Retries share a request id, so the write
+    /// happens at most once.
+    ///
+    /// Fails if no master responds or the response is an error. The code [`ApiErrorCode::Unknown`]
+    /// means that the write may have happened.
     pub async fn put<B: Serialize, T: DeserializeOwned>(
         &mut self,
         path: &str,
@@ -260,7 +284,11 @@ impl Client {
         self.write(Method::PUT, path, body).await
     }
 
-    /// Removes what is at `path`, as one write.
+    /// Sends a DELETE request for `path`. Retries share a request id, so the write happens at most
+    /// once.
+    ///
+    /// Fails if no master responds or the response is an error. The code [`ApiErrorCode::Unknown`]
+    /// means that the write may have happened.
     pub async fn delete<T: DeserializeOwned>(
         &mut self,
         path: &str,
@@ -268,13 +296,15 @@ impl Client {
         self.write(Method::DELETE, path, &()).await
     }
 
-    /// Unpredictable bytes, for a secret that stays with the operator.
+    /// Returns `N` unpredictable bytes, for secrets that are generated on the operator's machine.
     pub fn draw<const N: usize>(&self) -> [u8; N] {
         draw(self.entropy.as_ref())
     }
 
-    /// Opens a stream of server-sent events at `path`. `last_event` is the id of the last one seen,
-    /// if any.
+    /// Opens a stream of server-sent events at `path`. To resume a stream, pass the id of the last
+    /// received event as `last_event`.
+    ///
+    /// Fails if no master responds or the response is an API error.
     pub async fn events(
         &mut self,
         path: &str,
@@ -282,7 +312,7 @@ impl Client {
         last_event: Option<String>,
     ) -> Result<sse::Events, ClientError> {
         let target = self.target(path, parameters);
-        let ask = Ask {
+        let api_request = Ask {
             method: Method::GET,
             target,
             body: None,
@@ -291,17 +321,20 @@ impl Client {
             patience: None,
         };
 
-        self.walk(&ask, async |server, ask| {
-            let reply = connect::send(server, ask).await?;
+        self.walk(&api_request, async |server, api_request| {
+            let reply = connect::send(server, api_request).await?;
             if reply.is_success() { Ok(sse::Events::new(reply)) } else { Err(refusal(reply).await) }
         })
         .await
     }
 
-    /// Asks for `path` and gives the answer as it comes, in pieces.
+    /// Sends a GET request for `path` and returns the response, whose body the caller reads in
+    /// chunks.
+    ///
+    /// Fails if no master responds or the response is an API error.
     pub async fn download(&mut self, path: &str) -> Result<Reply, ClientError> {
         let target = self.target(path, "");
-        let ask = Ask {
+        let api_request = Ask {
             method: Method::GET,
             target,
             body: None,
@@ -310,13 +343,14 @@ impl Client {
             patience: None,
         };
 
-        self.walk(&ask, async |server, ask| {
-            let reply = connect::send(server, ask).await?;
+        self.walk(&api_request, async |server, api_request| {
+            let reply = connect::send(server, api_request).await?;
             if reply.is_success() { Ok(reply) } else { Err(refusal(reply).await) }
         })
         .await
     }
 
+    /// Sends a write with `body` as JSON, using the same request id for all attempts.
     async fn write<B: Serialize, T: DeserializeOwned>(
         &mut self,
         method: Method,
@@ -330,12 +364,13 @@ impl Client {
             ),
         })?;
 
+        // Use the operator's request id for the first write, and a random one otherwise.
         let request = self
             .request
             .take()
             .unwrap_or_else(|| RequestId::from_bytes(draw(self.entropy.as_ref())));
 
-        let ask = Ask {
+        let api_request = Ask {
             method,
             target: path.to_owned(),
             body: Some(body.into()),
@@ -344,17 +379,25 @@ impl Client {
             patience: self.patience,
         };
 
-        self.exchange(&ask).await
+        self.exchange(&api_request).await
     }
 
-    async fn exchange<T: DeserializeOwned>(&mut self, ask: &Ask) -> Result<Answer<T>, ClientError> {
+    /// Sends `api_request` with failover, decodes the JSON response and records its revision.
+    async fn exchange<T: DeserializeOwned>(
+        &mut self,
+        api_request: &Ask,
+    ) -> Result<Answer<T>, ClientError> {
         let answer: Answer<T> = self
-            .walk(ask, async |server, ask| answer_of(connect::send(server, ask).await?).await)
+            .walk(api_request, async |server, api_request| {
+                answer_of(connect::send(server, api_request).await?).await
+            })
             .await?;
         self.revision = self.revision.max(answer.revision);
         Ok(answer)
     }
 
+    /// Builds the path and query of a read. Adds the newest revision seen and the consistency flag
+    /// to `parameters`.
     fn target(&self, path: &str, parameters: &str) -> String {
         let mut target = path.to_owned();
         let revision = if self.revision > LogIndex(0) {
@@ -374,17 +417,21 @@ impl Client {
         target
     }
 
-    /// Asks the servers until one answers, beginning with the one that answered last.
+    /// Calls `attempt` on the servers until one succeeds, beginning with the server that responded
+    /// last. After transient errors, it tries all servers again, for up to `ROUNDS_MAX` rounds.
+    ///
+    /// Fails at once on an error that every master would return, and otherwise with a summary of
+    /// the servers' errors.
     async fn walk<R>(
         &mut self,
-        ask: &Ask,
+        api_request: &Ask,
         attempt: impl AsyncFn(&Server, &Ask) -> Result<R, AttemptError>,
     ) -> Result<R, ClientError> {
-        let mut unsure = Vec::new();
+        let mut maybe_written = Vec::new();
         let mut tried = Vec::new();
         for round in 0..ROUNDS_MAX {
             tokio::time::sleep(ROUND_PAUSE * round).await;
-            match self.round(ask, &attempt).await {
+            match self.round(api_request, &attempt).await {
                 RoundEnd::Answered(index, answer) => {
                     self.at = index;
                     return Ok(answer);
@@ -396,57 +443,68 @@ impl Client {
                 RoundEnd::Failed(errors) => tried = errors,
             }
 
+            // Remember the attempts that may have written, even if a later round fails differently.
             if tried.iter().any(|(_, error)| error.is_unsure()) {
-                unsure = tried.iter().filter(|(_, error)| error.is_unsure()).cloned().collect();
+                maybe_written =
+                    tried.iter().filter(|(_, error)| error.is_unsure()).cloned().collect();
             }
+
             if !self.may_be_balanced && !tried.iter().any(|(_, error)| error.is_passing()) {
                 break;
             }
         }
 
-        // That other attempts wrote nothing says nothing of those that may have.
-        Err(if ask.request.is_some() && !unsure.is_empty() {
-            verdict(unsure, ask.request)
+        // If any attempt of a write may have taken effect, its outcome is unknown, even if other
+        // attempts wrote nothing.
+        Err(if api_request.request.is_some() && !maybe_written.is_empty() {
+            verdict(maybe_written, api_request.request)
         } else {
             verdict(tried, None)
         })
     }
 
-    /// Asks every server at most once. The next one is asked when the last one fails, or when it is
-    /// silent for [`HEDGE_AFTER`]; the silent one may still answer first.
+    /// Calls `attempt` on each server at most once, until one succeeds or returns a final error.
+    ///
+    /// The next server is tried when an attempt fails or has been silent for [`HEDGE_AFTER`]. A
+    /// silent attempt keeps running and may still finish first.
     async fn round<R>(
         &self,
-        ask: &Ask,
+        api_request: &Ask,
         attempt: &impl AsyncFn(&Server, &Ask) -> Result<R, AttemptError>,
     ) -> RoundEnd<R> {
+        // `untried` is a stack of server indices, with the server that responded last on top.
         let count = self.servers.len();
-        let mut waiting: Vec<usize> =
+        let mut untried: Vec<usize> =
             (0..count).rev().map(|step| (self.at + step) % count).collect();
-        let mut asked = FuturesUnordered::new();
+        let mut in_flight = FuturesUnordered::new();
         let mut tried = Vec::new();
+
         loop {
-            if asked.is_empty() && waiting.is_empty() {
+            if in_flight.is_empty() && untried.is_empty() {
                 return RoundEnd::Failed(tried);
             }
 
-            // Who has to be waited for although another master says that nothing can be done gets a
-            // short while only.
-            let hopeless = tried.iter().any(|(_, error)| matches!(error, AttemptError::Refused(_)));
-            let patience = if hopeless && waiting.is_empty() { GRACE } else { HEDGE_AFTER };
-            let ended = tokio::select! {
+            // Wait for an attempt to finish, or until it is time to try the next server. With no
+            // server left, the wait is limited only if a master has already returned an error.
+            let any_refused =
+                tried.iter().any(|(_, error)| matches!(error, AttemptError::Refused(_)));
+            let timeout = if any_refused && untried.is_empty() { GRACE } else { HEDGE_AFTER };
+            let use_timeout = !in_flight.is_empty() && (any_refused || !untried.is_empty());
+            let finished = tokio::select! {
                 biased;
-                Some(ended) = asked.next() => Some(ended),
-                () = tokio::time::sleep(patience), if !asked.is_empty() && (hopeless || !waiting.is_empty()) => None,
+                Some(finished) = in_flight.next() => Some(finished),
+                () = tokio::time::sleep(timeout), if use_timeout => None,
                 else => None,
             };
 
-            match ended {
+            match finished {
                 Some((index, Ok(answer))) => return RoundEnd::Answered(index, answer),
                 Some((index, Err(AttemptError::Refused(failure)))) if is_final(failure.code) => {
                     return RoundEnd::Refused(index, failure);
                 }
                 Some((index, Err(error))) => tried.push((self.servers[index].to_string(), error)),
-                None if waiting.is_empty() => {
+                None if untried.is_empty() => {
+                    // Give up on the silent servers, which may have received the request.
                     let cause = "it is silent".to_owned();
                     tried.push((
                         "others".into(),
@@ -457,26 +515,27 @@ impl Client {
                 None => {}
             }
 
-            if let Some(index) = waiting.pop() {
-                asked.push(async move { (index, attempt(&self.servers[index], ask).await) });
+            if let Some(index) = untried.pop() {
+                in_flight
+                    .push(async move { (index, attempt(&self.servers[index], api_request).await) });
             }
         }
     }
 }
 
-/// How a round over the servers ended.
+/// The result of trying each server once for a request.
 enum RoundEnd<R> {
-    /// This one answered.
+    /// The server with this index responded successfully.
     Answered(usize, R),
-    /// This one refused, and every other would.
+    /// The server with this index returned an error that every other master would return too.
     Refused(usize, ApiError),
-    /// What was wrong with each.
+    /// All servers failed. The list holds each server's address and error.
     Failed(Vec<(String, AttemptError)>),
 }
 
-/// What to tell the operator when no master answered. `unsure` names a write that may have
-/// happened.
-fn verdict(tried: Vec<(String, AttemptError)>, unsure: Option<RequestId>) -> ClientError {
+/// Combines the errors of all servers in `tried` into one error for the operator. `maybe_written`
+/// is the request id of a write that may have taken effect, if there is one.
+fn verdict(tried: Vec<(String, AttemptError)>, maybe_written: Option<RequestId>) -> ClientError {
     let causes: Vec<(String, String)> = tried
         .iter()
         .map(|(server, error)| match error {
@@ -487,7 +546,8 @@ fn verdict(tried: Vec<(String, AttemptError)>, unsure: Option<RequestId>) -> Cli
         })
         .collect();
 
-    if let Some(request) = unsure {
+    // An unknown outcome has priority, because the operator must not assume that the write failed.
+    if let Some(request) = maybe_written {
         let message = format!(
             "the outcome is unknown, it may or may not have been written:{}\n\
              Repeat the same command with --request-id {request} to find out; \
@@ -497,6 +557,7 @@ fn verdict(tried: Vec<(String, AttemptError)>, unsure: Option<RequestId>) -> Cli
         return ClientError::Refused { failure: ApiError::new(ApiErrorCode::Unknown, message) };
     }
 
+    // Otherwise prefer a master's API error to connection errors.
     let refused = tried.iter().find_map(|(_, error)| match error {
         AttemptError::Refused(failure) => Some(failure.code),
         AttemptError::Unreachable { .. } | AttemptError::Malformed(_) => None,
@@ -526,6 +587,8 @@ fn verdict(tried: Vec<(String, AttemptError)>, unsure: Option<RequestId>) -> Cli
     }
 }
 
+/// Builds the message for a request to which no master responded. `connected` is whether a master
+/// may have received the request.
 fn unanswered(tried: &[(String, String)], connected: bool) -> String {
     let tried = list(tried);
     if connected {
@@ -542,7 +605,8 @@ fn unanswered(tried: &[(String, String)], connected: bool) -> String {
     )
 }
 
-/// Reads a whole answer.
+/// Reads the complete body of `reply` and decodes it as JSON. Fails if the HTTP status is an error,
+/// or if the body is incomplete or malformed.
 async fn answer_of<T: DeserializeOwned>(reply: Reply) -> Result<Answer<T>, AttemptError> {
     if !reply.is_success() {
         return Err(refusal(reply).await);
@@ -551,9 +615,9 @@ async fn answer_of<T: DeserializeOwned>(reply: Reply) -> Result<Answer<T>, Attem
     serde_json::from_slice(&bytes).map_err(|error| AttemptError::Malformed(error.to_string()))
 }
 
-/// Reads why a master refused.
+/// Reads the body of an error response and converts it to an `AttemptError`.
 async fn refusal(reply: Reply) -> AttemptError {
-    /// Longest refusal, in bytes: sentences.
+    /// The maximum size of an error response, in bytes. It holds only a message.
     const REFUSAL_BYTES_MAX: usize = 256 * 1024;
     let status = reply.status();
     let bytes = match reply.bytes(REFUSAL_BYTES_MAX, ANSWER_TIMEOUT).await {
@@ -582,20 +646,22 @@ mod tests {
         AttemptError::Refused(ApiError::new(code, "no quorum: 1 of 3 masters answers"))
     }
 
-    fn told(tried: Vec<AttemptError>, unsure: bool) -> ClientError {
+    /// Summarizes the errors `tried` of numbered servers, as for a write that may have happened if
+    /// `maybe_written` is set.
+    fn told(tried: Vec<AttemptError>, maybe_written: bool) -> ClientError {
         let named = tried
             .into_iter()
             .enumerate()
             .map(|(n, error)| (format!("unix:///m{n}"), error))
             .collect();
-        verdict(named, unsure.then(|| RequestId::from_bytes([7; 16])))
+        verdict(named, maybe_written.then(|| RequestId::from_bytes([7; 16])))
     }
 
     #[test]
     fn the_verdict_is_the_worst_that_is_certain() {
         let all_down = told(vec![unreachable(false), unreachable(false)], false);
         assert!(
-            matches!(&all_down, ClientError::Unreachable { connected: _, tried } if tried.len() == 2),
+            matches!(&all_down, ClientError::Unreachable { tried, .. } if tried.len() == 2),
             "{all_down}"
         );
         assert!(all_down.to_string().contains("unix:///m1: connection refused"), "{all_down}");

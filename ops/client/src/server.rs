@@ -1,4 +1,5 @@
-//! Where a master's API is: a unix socket or `https`.
+//! The address of a master's API, which is a Unix socket or an `https` endpoint, and the
+//! credentials for it.
 
 use rustls::ClientConfig;
 use saltern_wire::access::proof::{ChannelBinding, TokenProof};
@@ -9,47 +10,47 @@ use std::path::PathBuf;
 use std::str::FromStr;
 use std::sync::Arc;
 
-/// The API's port.
+/// The default TCP port of a master's API.
 pub const API_PORT: u16 = 4511;
 
-/// The socket of the master on this machine.
+/// The default address of the API socket of a master on this machine.
 pub const SOCKET_DEFAULT: &str = "unix:///run/saltern/master.sock";
 
-/// Where to connect.
+/// The address of a master's API, without credentials.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ServerAddress {
-    /// A unix socket's absolute path. Needs no token.
+    /// The absolute path of a Unix socket, which needs no token.
     Unix(PathBuf),
-    /// Host and port, over TLS.
+    /// A host and port that are reached over TLS.
     Https(Address),
 }
 
-/// Why a text names no server.
+/// The reason why a string is not a valid address of a master's API.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ServerError {
-    /// Plain http.
+    /// The address uses plain `http`, which the API does not support.
     #[error(
         "{0:?}: the API is never served without TLS; write https://HOST:{API_PORT} or unix:///PATH"
     )]
     Plain(String),
-    /// A socket path that depends on where one stands.
+    /// The path of the Unix socket is relative.
     #[error("{0:?}: the socket's path must begin with '/'; write unix:///PATH")]
     Relative(String),
-    /// A path or query behind the host.
+    /// A path, query or fragment follows the host and port.
     #[error("{0:?}: nothing may follow the port; write https://HOST:{API_PORT}")]
     Behind(String),
-    /// The host or port is wrong.
+    /// The host or port is invalid.
     #[error(transparent)]
     Address(#[from] saltern_wire::io::AddressError),
 }
 
 impl FromStr for ServerAddress {
     type Err = ServerError;
-    /// `unix:///PATH`, `/PATH`, `https://HOST[:PORT]` or `HOST[:PORT]`.
+    /// Parses `unix:///PATH`, `/PATH`, `https://HOST[:PORT]` or `HOST[:PORT]`.
     fn from_str(text: &str) -> Result<Self, ServerError> {
-        let shown = || text.chars().take(100).collect::<String>();
+        let truncated = || text.chars().take(100).collect::<String>();
         if text.starts_with("http://") {
-            return Err(ServerError::Plain(shown()));
+            return Err(ServerError::Plain(truncated()));
         }
 
         if let Some(path) =
@@ -58,7 +59,7 @@ impl FromStr for ServerAddress {
             return if path.starts_with('/') {
                 Ok(Self::Unix(path.into()))
             } else {
-                Err(ServerError::Relative(shown()))
+                Err(ServerError::Relative(truncated()))
             };
         }
 
@@ -69,7 +70,7 @@ impl FromStr for ServerAddress {
         let host = text.strip_prefix("https://").unwrap_or(text);
         let host = host.strip_suffix('/').unwrap_or(host);
         if host.contains(['/', '?', '#']) {
-            return Err(ServerError::Behind(shown()));
+            return Err(ServerError::Behind(truncated()));
         }
 
         Ok(Self::Https(Address::parse(host, Some(API_PORT))?))
@@ -85,20 +86,22 @@ impl fmt::Display for ServerAddress {
     }
 }
 
-/// A bearer token; never printed.
+/// An API token. Its `Debug` output hides the secret.
 #[derive(Clone)]
 pub struct Token(String);
 
 impl Token {
-    /// From the text of a file or variable; surrounding white space is not part of it. `None` if it
-    /// cannot stand in a header.
+    /// Creates a token from the text of a file or variable, trimming surrounding white space.
+    /// Returns `None` if the text is empty or has characters other than visible ASCII, which an
+    /// HTTP header could not carry.
     pub fn new(text: &str) -> Option<Self> {
         let text = text.trim();
         let fits = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_graphic());
         fits.then(|| Self(text.to_owned()))
     }
 
-    /// The value of the `authorization` header on one connection. The token itself is not in it.
+    /// Returns the value of the `authorization` header for the TLS session `binding`. It proves
+    /// possession of the token without containing it.
     pub(super) fn header(&self, binding: &ChannelBinding) -> String {
         TokenProof::new(&self.0, binding).to_string()
     }
@@ -116,27 +119,30 @@ impl fmt::Debug for Token {
     }
 }
 
-/// A master's API and how to be believed there.
+/// The address of a master's API, together with the credentials and trust settings for connecting
+/// to it.
 #[derive(Clone)]
 pub enum Server {
-    /// On this machine; the kernel tells the master who asks.
+    /// A Unix socket on this machine. The master identifies the caller by its Unix user.
     Unix(PathBuf),
-    /// On this machine, with a token or a CA that the operator named.
+    /// A Unix socket on this machine, used with a token or a CA that the operator specified.
     UnixWith {
-        /// The socket.
+        /// The path of the socket.
         path: PathBuf,
-        /// Who asks. With a token, the user of this process counts for nothing.
+        /// The token that identifies the caller. If it is set, the Unix user of this process is
+        /// ignored.
         token: Option<Token>,
-        /// The CAs of which the master has to have one; any master will do if there are none.
+        /// The fingerprints of the accepted cluster CAs. The master must have one of them, unless
+        /// the list is empty.
         authorities: Vec<Fingerprint>,
     },
-    /// Over TLS.
+    /// A server that is reached over TLS.
     Https {
-        /// Where.
+        /// The host and port.
         address: Address,
-        /// Whom to believe.
+        /// The TLS configuration, which determines the trusted server certificates.
         tls: Arc<ClientConfig>,
-        /// Who asks.
+        /// The token that identifies the caller.
         token: Option<Token>,
     },
 }

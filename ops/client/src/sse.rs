@@ -1,8 +1,8 @@
-//! Server-sent events: the decoder, and a stream of them that knows when it is dead.
+//! A decoder for server-sent events, and an event stream that detects a silent server.
 //!
-//! The format is that of the HTML standard, section 9.2.6: lines `field: value`, an empty line ends
-//! an event, lines that begin with a colon are signs of life. Only `data` and `id` matter here; the
-//! API names its events inside the data.
+//! The format is defined in section 9.2.6 of the HTML standard. Each line is `field: value`, and an
+//! empty line ends an event. Lines that begin with a colon are keepalives. Only the fields `data`
+//! and `id` are used, because the API puts the type of an event inside its data.
 
 use crate::AttemptError;
 use crate::connect::Reply;
@@ -10,26 +10,26 @@ use saltern_wire::api::EVENTS_KEEPALIVE_MS;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// Longest event, in bytes: one return of the largest size, written as JSON.
+/// The maximum size of one event, in bytes. It must hold the largest job return as JSON.
 pub const EVENT_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// How long a stream may be silent before it counts as broken: two signs of life may be late. A
-/// frozen master sends none, and asking the next one costs nothing.
+/// The longest silence on an event stream before it counts as broken. It allows two keepalives to
+/// be late. A frozen master sends none, and reconnecting to the next master is cheap.
 pub const SILENCE_MAX: Duration = Duration::from_millis(3 * EVENTS_KEEPALIVE_MS);
 
-/// One event.
+/// One server-sent event.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Event {
-    /// Its data, lines joined.
+    /// The event's `data` lines, joined by newlines.
     pub data: String,
-    /// Its id, where the server gave one.
+    /// The event's id, if the server sent one.
     pub id: Option<String>,
 }
 
-/// Why no event can be read any more.
+/// The reason why an event stream cannot be read any further.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum EventsError {
-    /// The stream ended or broke; another server may go on.
+    /// The stream ended, broke or fell silent. The caller may resume it on another server.
     #[error("the stream broke off: {0}")]
     Broken(String),
     /// An event is larger than [`EVENT_BYTES_MAX`].
@@ -37,18 +37,23 @@ pub enum EventsError {
     Large,
 }
 
-/// Turns bytes into events. Holds at most one unfinished event.
+/// An incremental parser for server-sent events. It buffers at most one unfinished event.
 #[derive(Debug, Default)]
 pub struct Decoder {
+    /// The bytes of the unfinished line.
     buffer: Vec<u8>,
+    /// The fields of the unfinished event.
     event: Event,
+    /// Whether the unfinished event has had a `data` line, which may have been empty.
     has_data: bool,
 }
 
 impl Decoder {
-    /// Takes bytes in and gives the events that they complete.
+    /// Feeds `bytes` to the decoder and returns the events that they complete.
+    ///
+    /// Fails with `Large` if the unfinished event exceeds [`EVENT_BYTES_MAX`].
     pub fn push(&mut self, bytes: &[u8]) -> Result<Vec<Event>, EventsError> {
-        let mut out = Vec::new();
+        let mut events = Vec::new();
         let mut searched = self.buffer.len();
         self.buffer.extend_from_slice(bytes);
 
@@ -56,7 +61,7 @@ impl Decoder {
         while let Some(length) = self.buffer[searched..].iter().position(|byte| *byte == b'\n') {
             let end = searched + length;
             let line = String::from_utf8_lossy(&self.buffer[start..end]).into_owned();
-            out.extend(self.line(line.strip_suffix('\r').unwrap_or(&line)));
+            events.extend(self.line(line.strip_suffix('\r').unwrap_or(&line)));
             start = end + 1;
             searched = start;
         }
@@ -65,10 +70,11 @@ impl Decoder {
         if self.buffer.len() + self.event.data.len() > EVENT_BYTES_MAX {
             Err(EventsError::Large)
         } else {
-            Ok(out)
+            Ok(events)
         }
     }
 
+    /// Processes one line. Returns the finished event if the line is empty and the event has data.
     fn line(&mut self, line: &str) -> Option<Event> {
         if line.is_empty() {
             let event = std::mem::take(&mut self.event);
@@ -93,7 +99,7 @@ impl Decoder {
     }
 }
 
-/// A stream of events from one server.
+/// A stream of server-sent events from one server.
 pub struct Events {
     reply: Reply,
     decoder: Decoder,
@@ -101,12 +107,15 @@ pub struct Events {
 }
 
 impl Events {
-    /// Reads the body of `reply`.
+    /// Creates an event stream that reads the body of `reply`.
     pub fn new(reply: Reply) -> Self {
         Self { reply, decoder: Decoder::default(), ready: VecDeque::new() }
     }
 
-    /// The next event. An error is final. Cancel safe.
+    /// Waits for the next event. This method is cancel safe.
+    ///
+    /// Fails with `Broken` if the stream ends, breaks or is silent for [`SILENCE_MAX`], and with
+    /// `Large` if an event is too large. After an error, the stream cannot be used any more.
     pub async fn next(&mut self) -> Result<Event, EventsError> {
         loop {
             if let Some(event) = self.ready.pop_front() {

@@ -1,9 +1,11 @@
-//! What the client trusts over `https`: the cluster's CA, by fingerprint or by file.
+//! The client's TLS configuration. The client trusts the cluster's CA, which the operator names by
+//! its fingerprint or by a PEM file.
 //!
-//! With a fingerprint the host name does not matter: the CA signs only masters, and any master may
-//! answer. With a file, the certificate must also name the host. TLS 1.3 only, *ring* only.
-//! Certificates are checked at a fixed instant, because they never expire and a wrong clock should
-//! not lock the operator out.
+//! With a fingerprint, the host name is not checked, because the CA signs only masters and any
+//! master may respond. With a file, the server's certificate must also name the host.
+//!
+//! Only TLS 1.3 and the *ring* provider are used. Certificates are validated at a fixed time,
+//! because they never expire and a wrong clock should not lock the operator out.
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{CryptoProvider, ring};
@@ -21,60 +23,67 @@ use std::sync::Arc;
 use std::time::Duration;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
-/// What to trust.
+/// The certificate authority that the client trusts to identify masters.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Trust<'a> {
-    /// The CA whose key has this fingerprint; masters send its certificate along.
+    /// The CA whose public key has this fingerprint. Masters send the CA's certificate in their
+    /// chain.
     Fingerprint(Fingerprint),
     /// The CA certificates in this PEM file.
     File(&'a Path),
 }
 
 impl Trust<'_> {
-    /// Returns the fingerprints of the trusted CAs, for a connection without TLS.
+    /// Returns the fingerprints of the trusted CAs, for use on a Unix socket, where there is no
+    /// TLS.
     ///
-    /// Fails if the file cannot be read, or holds no certificate that could be that of a cluster's
-    /// CA.
+    /// Fails if the file cannot be read, or if it has no certificate with an ed25519 key, as a
+    /// cluster's CA has.
     pub fn fingerprints(&self) -> Result<Vec<Fingerprint>, TrustError> {
         let path = match self {
             Self::Fingerprint(fingerprint) => return Ok(vec![*fingerprint]),
             Self::File(path) => path,
         };
 
-        let refuse = |cause: String| TrustError::File { path: path.display().to_string(), cause };
+        let file_error =
+            |cause: String| TrustError::File { path: path.display().to_string(), cause };
         let mut fingerprints = Vec::new();
         for certificate in
-            CertificateDer::pem_file_iter(path).map_err(|error| refuse(error.to_string()))?
+            CertificateDer::pem_file_iter(path).map_err(|error| file_error(error.to_string()))?
         {
-            fingerprints
-                .extend(fingerprint_of(&certificate.map_err(|error| refuse(error.to_string()))?));
+            fingerprints.extend(fingerprint_of(
+                &certificate.map_err(|error| file_error(error.to_string()))?,
+            ));
         }
 
         if fingerprints.is_empty() {
-            Err(refuse("it holds no certificate of an ed25519 key".into()))
+            Err(file_error("it holds no certificate of an ed25519 key".into()))
         } else {
             Ok(fingerprints)
         }
     }
 }
 
-/// Why TLS cannot be set up.
+/// The reason why the client's TLS configuration cannot be built.
 #[derive(Debug, thiserror::Error)]
 pub enum TrustError {
-    /// The file cannot be used.
+    /// The CA file cannot be read or has no usable certificate.
     #[error("{path}: {cause}; give a PEM file with the cluster's CA certificate")]
     File {
-        /// Which file.
+        /// The path of the file.
         path: String,
-        /// What was wrong.
+        /// The problem with the file.
         cause: String,
     },
-    /// rustls refused.
+    /// rustls rejected the configuration.
     #[error("cannot set up TLS: {0}")]
     Tls(#[from] Error),
 }
 
-/// The TLS settings of a client that trusts `trust`.
+/// Builds the TLS configuration of a client that trusts the CA `trust`.
+///
+/// Fails if the CA file cannot be read or has no valid certificate, or if rustls rejects the
+/// settings.
 pub fn client(trust: &Trust<'_>) -> Result<ClientConfig, TrustError> {
     let provider = Arc::new(ring::default_provider());
     let builder = ClientConfig::builder_with_details(provider.clone(), Arc::new(Timeless))
@@ -95,23 +104,26 @@ pub fn client(trust: &Trust<'_>) -> Result<ClientConfig, TrustError> {
     Ok(config)
 }
 
+/// Reads the PEM file at `path` into a root store. Fails if it cannot be read or has no valid
+/// certificate.
 fn roots(path: &Path) -> Result<RootCertStore, TrustError> {
-    let refuse = |cause: String| TrustError::File { path: path.display().to_string(), cause };
+    let file_error = |cause: String| TrustError::File { path: path.display().to_string(), cause };
     let mut roots = RootCertStore::empty();
     for certificate in
-        CertificateDer::pem_file_iter(path).map_err(|error| refuse(error.to_string()))?
+        CertificateDer::pem_file_iter(path).map_err(|error| file_error(error.to_string()))?
     {
-        let certificate = certificate.map_err(|error| refuse(error.to_string()))?;
-        roots.add(certificate).map_err(|error| refuse(error.to_string()))?;
+        let certificate = certificate.map_err(|error| file_error(error.to_string()))?;
+        roots.add(certificate).map_err(|error| file_error(error.to_string()))?;
     }
-    if roots.is_empty() { Err(refuse("it holds no certificate".into())) } else { Ok(roots) }
+    if roots.is_empty() { Err(file_error("it holds no certificate".into())) } else { Ok(roots) }
 }
 
-/// The instant at which certificates are checked: 2030-01-01, inside the validity of every
-/// certificate of a cluster.
+/// A clock for certificate validation that always returns 2030-01-01, which is within the validity
+/// of every certificate of a cluster.
 #[derive(Debug)]
 struct Timeless;
 
+/// The time at which certificates are validated (2030-01-01), in seconds since the Unix epoch.
 const TIMELESS_UNIX_SECONDS: u64 = 1_893_456_000;
 
 impl TimeProvider for Timeless {
@@ -120,19 +132,21 @@ impl TimeProvider for Timeless {
     }
 }
 
-/// Whether a certificate holds the ed25519 key with this fingerprint.
+/// Returns whether `certificate` holds the ed25519 key with this fingerprint.
 fn holds(certificate: &CertificateDer<'_>, fingerprint: Fingerprint) -> bool {
     fingerprint_of(certificate) == Some(fingerprint)
 }
 
-/// Returns the fingerprint of a certificate's key, if that has the length of an ed25519 key.
+/// Returns the fingerprint of a certificate's public key. Returns `None` if the certificate is
+/// malformed or its key does not have the length of an ed25519 key.
 fn fingerprint_of(certificate: &CertificateDer<'_>) -> Option<Fingerprint> {
     let (_, parsed) = X509Certificate::from_der(certificate).ok()?;
     let key = parsed.public_key().subject_public_key.data.as_ref();
     Some(PublicKey(key.try_into().ok()?).fingerprint())
 }
 
-/// Verifies a chain whose root is known by its fingerprint only.
+/// A certificate verifier that accepts servers certified by the CA with a given fingerprint,
+/// regardless of their host name.
 #[derive(Debug)]
 struct Pinned {
     fingerprint: Fingerprint,
@@ -148,12 +162,14 @@ impl ServerCertVerifier for Pinned {
         _ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
+        // The server sends the CA's certificate in its chain. Find it by its fingerprint.
         let Some(ca) =
             intermediates.iter().find(|certificate| holds(certificate, self.fingerprint))
         else {
             return Err(Error::InvalidCertificate(CertificateError::UnknownIssuer));
         };
 
+        // Verify the server's certificate with that CA as the only root.
         let mut roots = RootCertStore::empty();
         roots.add(ca.clone().into_owned())?;
 

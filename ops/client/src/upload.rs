@@ -1,4 +1,5 @@
-//! Requests that take as long as they take: a push of a gigabyte, a fetch of remotes.
+//! Requests with large bodies or without a time limit, such as pushing a gigabyte of files or
+//! fetching Git remotes.
 
 use crate::connect::{self, Ask};
 use crate::{AttemptError, Client, ClientError, Server, answer_of, verdict};
@@ -12,15 +13,17 @@ use std::time::Duration;
 use tokio::io::AsyncRead;
 use tokio_util::io::ReaderStream;
 
-/// How often a master that has not answered yet is asked whether it lives.
+/// The time between two liveness probes of a master that has not responded to an upload yet.
 const PROBE_EVERY: Duration = Duration::from_secs(2);
 
-/// Probes in a row that it may miss.
+/// The number of consecutive failed liveness probes after which an upload is abandoned.
 const MISSES_MAX: u32 = 2;
 
 impl Client {
-    /// Posts a question that is too long for a URL. It writes nothing, so its outcome is never
-    /// unknown.
+    /// Sends a read-only query that is too long for a URL as the body of a POST request. It writes
+    /// nothing, so it has no request id.
+    ///
+    /// Fails if no master responds, if the response is an API error, or if it cannot be decoded.
     pub async fn query<T: DeserializeOwned>(
         &mut self,
         path: &str,
@@ -29,8 +32,12 @@ impl Client {
         self.exchange(&Ask { body: Some(body.to_string().into()), ..ask(Method::POST, path) }).await
     }
 
-    /// Posts `body` to the server that answered last, and to no other. Waits for as long as that
-    /// master lives. For requests that are harmless to repeat.
+    /// Streams `body` in a POST request to the server that responded last, without failover. Waits
+    /// for as long as that master responds to liveness probes. Use this only for requests that are
+    /// harmless to repeat.
+    ///
+    /// Fails with the code [`ApiErrorCode::Unknown`] if the master may have received the request
+    /// but did not confirm it. Also fails if the master is unreachable or returns an error.
     pub async fn upload<T: DeserializeOwned>(
         &mut self,
         target: &str,
@@ -40,16 +47,18 @@ impl Client {
         let body =
             StreamBody::new(ReaderStream::with_capacity(body, 64 * 1024).map_ok(Frame::data))
                 .boxed_unsync();
-        let sent = async {
+
+        // Wait for the response, unless the master stops responding to probes first.
+        let send = async {
             answer_of(connect::send_stream(server, &ask(Method::POST, target), Some(body)).await?)
                 .await
         };
-        let answered: Result<Answer<T>, _> = tokio::select! {
-            answered = sent => answered,
+        let result: Result<Answer<T>, _> = tokio::select! {
+            result = send => result,
             silence = until_silent(server) => Err(silence),
         };
 
-        match answered {
+        match result {
             Ok(answer) => {
                 self.revision = self.revision.max(answer.revision);
                 Ok(answer)
@@ -65,6 +74,8 @@ impl Client {
     }
 }
 
+/// Probes `server` periodically, and returns an error once `MISSES_MAX` probes in a row have
+/// failed.
 async fn until_silent(server: &Server) -> AttemptError {
     let mut misses = 0;
     while misses < MISSES_MAX {
@@ -78,6 +89,7 @@ async fn until_silent(server: &Server) -> AttemptError {
     AttemptError::Unreachable { cause: "it is silent".into(), sent: true, forbidden: false }
 }
 
+/// Builds a request without a body, a request id or a deadline.
 fn ask(method: Method, target: &str) -> Ask {
     Ask {
         method,

@@ -1,4 +1,4 @@
-//! `saltern audit`: who did what, and whether the record of it is whole.
+//! The command `saltern audit`, which shows the audit log or verifies its hash chain.
 
 use super::{CliError, Session};
 use crate::output::table::Table;
@@ -13,44 +13,53 @@ use serde::Serialize;
 use serde_json::json;
 use std::time::Duration;
 
-/// Entries in one page while the whole log is read.
+/// The number of entries requested per page when verifying the audit log.
 const PAGE: &str = "1000";
 
-/// Exit code where the record is not whole: data that is not what it should be.
+/// The exit code when the audit log fails verification.
 const EXIT_BROKEN: u8 = super::EXIT_DATA;
 
-/// What to show.
+/// The arguments of `saltern audit`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  saltern audit --action 'key.*' --limit 20\n  saltern audit \
                         --refused -o ndjson\n  saltern audit --verify")]
 pub struct AuditArguments {
-    /// Only what this caller did
+    /// Show only actions of this caller
     #[arg(long, value_name = "NAME")]
     actor: Option<String>,
-    /// Only actions that match this glob, for example 'job.*'
+    /// Show only actions that match this glob, for example 'job.*'
     #[arg(long, value_name = "GLOB")]
     action: Option<String>,
-    /// Only what was refused
+    /// Show only requests that were refused
     #[arg(long)]
     refused: bool,
-    /// Only what came in by this master: its name or, once it was removed, its number
+    /// Show only requests received by this master. Give its name, or its number if it was removed
     #[arg(long, value_name = "MASTER")]
     via: Option<String>,
-    /// Only what was done in this span of time before now, for example 2d
+    /// Show only entries newer than this duration, for example 2d
     #[arg(long, value_name = "SPAN", value_parser = super::duration::parse)]
     since: Option<Duration>,
-    /// How many entries, newest first
-    #[arg(long, value_name = "N", default_value = "100", value_parser = clap::value_parser!(u64).range(1..=1_000_000))]
+    /// The maximum number of entries to show, newest first
+    #[arg(
+        long,
+        value_name = "N",
+        default_value = "100",
+        value_parser = clap::value_parser!(u64).range(1..=1_000_000)
+    )]
     limit: u64,
-    /// Only entries with a smaller number
+    /// Show only entries whose number is smaller than this
     #[arg(long, value_name = "NUMBER")]
     before: Option<u64>,
-    /// Read the whole record, oldest first, and check that nothing of it was changed or taken out
+    /// Read the entire audit log, oldest first, and check that no entry was changed or removed
     #[arg(long, conflicts_with_all = ["actor", "action", "refused", "via", "since", "before"])]
     verify: bool,
 }
 
-/// Shows or verifies.
+/// Prints the audit entries that match the filters, or verifies the audit log with `--verify`.
+/// Returns the exit code.
+///
+/// Fails if `--via` names an unknown master, if a request fails, or if the output cannot be
+/// written.
 pub async fn run(arguments: AuditArguments, session: &mut Session) -> Result<u8, CliError> {
     if arguments.verify {
         return verify(session).await;
@@ -60,19 +69,21 @@ pub async fn run(arguments: AuditArguments, session: &mut Session) -> Result<u8,
         Some(master) => Some(number_of(&master, session).await?),
         None => None,
     };
+
     let mut filters = Vec::new();
     filters.extend(arguments.actor.map(|actor| ("actor", actor)));
     filters.extend(arguments.action.map(|action| ("action", action)));
     filters.extend(arguments.refused.then(|| ("refused", "true".to_owned())));
     filters.extend(via.map(|master| ("via", master.to_string())));
     filters.extend(arguments.since.map(|since| ("within_ms", cast::millis(since).to_string())));
+
     let entries = read(&filters, arguments.before, arguments.limit, session).await?;
     session.screen.show(&Entries(entries))?;
     Ok(0)
 }
 
-/// Shows what came in by a master in the time before now, but for jobs: masters, tokens, decisions
-/// on keys, settings.
+/// Prints the audit entries that `master` received within the last `since`, such as changes to
+/// masters, tokens, keys and settings. Entries about jobs are left out.
 pub(super) async fn show_via(
     master: MasterId,
     since: Duration,
@@ -84,7 +95,8 @@ pub(super) async fn show_via(
     Ok(session.screen.show(&Entries(entries))?)
 }
 
-/// The number of a master that is known by it or by its name.
+/// Resolves `master`, which is a master's number or name, to its id. Fails if no current member has
+/// that name.
 async fn number_of(master: &str, session: &mut Session) -> Result<MasterId, CliError> {
     if let Ok(number) = master.parse() {
         return Ok(MasterId(number));
@@ -102,7 +114,8 @@ async fn number_of(master: &str, session: &mut Session) -> Result<MasterId, CliE
     )
 }
 
-/// Up to `limit` entries that pass all filters, newest first.
+/// Fetches up to `limit` audit entries that match all `filters`, newest first. If `before` is set,
+/// only entries with a smaller number are fetched.
 async fn read(
     filters: &[(&str, String)],
     mut before: Option<u64>,
@@ -111,11 +124,13 @@ async fn read(
 ) -> Result<Vec<AuditEntry>, CliError> {
     let mut entries: Vec<AuditEntry> = Vec::new();
     loop {
-        let left = limit.saturating_sub(entries.len() as u64).min(1000);
-        let mut asked = vec![("limit", left.to_string())];
-        asked.extend(before.map(|before| ("before", before.to_string())));
-        let asked = asked.iter().chain(filters).map(|(name, value)| (*name, value.as_str()));
-        let answer = session.client.get("/v1/audit", &query(&asked.collect::<Vec<_>>())).await?;
+        let page_size = limit.saturating_sub(entries.len() as u64).min(1000);
+        let mut parameters = vec![("limit", page_size.to_string())];
+        parameters.extend(before.map(|before| ("before", before.to_string())));
+        let parameters =
+            parameters.iter().chain(filters).map(|(name, value)| (*name, value.as_str()));
+        let answer =
+            session.client.get("/v1/audit", &query(&parameters.collect::<Vec<_>>())).await?;
         let page: AuditPage = session.fresh(answer)?;
         entries.extend(page.entries);
         before = page.next;
@@ -125,22 +140,27 @@ async fn read(
     }
 }
 
-/// Reads everything and holds it against the head of the first page: what is added meanwhile is not
-/// looked at.
+/// Verifies the hash chain of the entire audit log, prints the result and returns the exit code.
+///
+/// The chain is checked against the head that came with the first page. Entries that are added
+/// during the check are ignored.
 async fn verify(session: &mut Session) -> Result<u8, CliError> {
     let mut chain = Chain::default();
     let mut after = 0;
     let mut read = 0_u64;
     let mut head: Option<AuditHead> = None;
+
+    // Feed the entries into the chain page by page, until it breaks or reaches the head.
     let verdict = loop {
         let number = after.to_string();
         let answer =
             session.client.get("/v1/audit", &query(&[("after", &number), ("limit", PAGE)])).await?;
         let page: AuditPage = session.fresh(answer)?;
         let head = *head.get_or_insert(page.head);
-        let upto = page.entries.iter().take_while(|entry| entry.number <= head.last);
-        let pushed = upto.clone().try_for_each(|entry| chain.push(entry));
-        read += upto.count() as u64;
+
+        let covered = page.entries.iter().take_while(|entry| entry.number <= head.last);
+        let pushed = covered.clone().try_for_each(|entry| chain.push(entry));
+        read += covered.count() as u64;
         if let Err(error) = pushed {
             break Err(error);
         }
@@ -152,8 +172,8 @@ async fn verify(session: &mut Session) -> Result<u8, CliError> {
     };
 
     let head = head.unwrap_or_default();
-    let whole = verdict.is_ok();
-    session.screen.show(&Verdict { intact: whole, read, head })?;
+    let intact = verdict.is_ok();
+    session.screen.show(&Verdict { intact: intact, read, head })?;
 
     match verdict {
         Ok(()) => Ok(0),
@@ -164,6 +184,7 @@ async fn verify(session: &mut Session) -> Result<u8, CliError> {
     }
 }
 
+/// A list of audit entries, for printing.
 struct Entries(Vec<AuditEntry>);
 
 impl Page for Entries {
@@ -178,8 +199,12 @@ impl Page for Entries {
     fn nested(&self) -> String {
         let shown = |entry: &AuditEntry| {
             let fields = json!({
-                "time": entry.time, "actor": entry.actor, "role": entry.role, "action": entry.action,
-                "target": entry.target, "outcome": entry.outcome,
+                "time": entry.time,
+                "actor": entry.actor,
+                "role": entry.role,
+                "action": entry.action,
+                "target": entry.target,
+                "outcome": entry.outcome,
             });
             (entry.number.to_string(), fields)
         };
@@ -209,8 +234,8 @@ impl Page for Entries {
     }
 }
 
-/// What came of reading everything. The hash is what to keep elsewhere: it notices any later change
-/// of what was read.
+/// The result of verifying the audit log. Store the hash outside the cluster to detect any later
+/// change to the verified entries.
 #[derive(Serialize, JsonSchema)]
 pub(in crate::cli) struct Verdict {
     intact: bool,

@@ -1,4 +1,5 @@
-//! Jobs that go to so many minions at a time: how far one is, pausing it and letting it go on.
+//! Pauses and resumes batched jobs, which run on a limited number of minions at a time, and formats
+//! their progress.
 
 use super::job::state_word;
 use super::{CliError, Session};
@@ -9,7 +10,8 @@ use saltern_wire::batch::{BatchView, EndReason};
 use saltern_wire::{JobId, Value};
 use serde_json::json;
 
-/// Pauses or resumes, as `verb` says.
+/// Pauses or resumes the batched job `jid` and prints its progress. `verb` is `"pause"` or
+/// `"resume"`.
 pub(super) async fn hold(jid: JobId, verb: &str, session: &mut Session) -> Result<u8, CliError> {
     let answer = session.client.post(&format!("/v1/jobs/{jid}/{verb}"), &json!({})).await?;
     let batch: BatchView = session.fresh(answer)?;
@@ -17,9 +19,10 @@ pub(super) async fn hold(jid: JobId, verb: &str, session: &mut Session) -> Resul
     Ok(0)
 }
 
-/// How far a batch is, in one line.
+/// Formats the progress of a batched job as one line, such as
+/// `10% (30 at a time): 30 at work, 270 to come`.
 pub(crate) fn line(batch: &BatchView) -> String {
-    let rest = match (batch.status.end_reason, batch.status.paused) {
+    let suffix = match (batch.status.end_reason, batch.status.paused) {
         (Some(EndReason::Failhard), _) => ", ended: a minion failed",
         (Some(EndReason::Killed), _) => ", ended by an operator",
         (None, true) => ", paused",
@@ -33,18 +36,18 @@ pub(crate) fn line(batch: &BatchView) -> String {
     };
     let BatchView { policy, slots, running, held, .. } = batch;
     format!(
-        "{} ({slots} at a time): {running} at work, {held} to come{cooling_down}{rest}",
+        "{} ({slots} at a time): {running} at work, {held} to come{cooling_down}{suffix}",
         policy.size
     )
 }
 
-/// A job's state in a list.
+/// Returns the state of `job` for a job list: `open`, `done`, or `paused` for a paused batch.
 pub(super) fn state(job: &JobSummary) -> &'static str {
     let paused = job.batch.is_some_and(|batch| batch.status.paused);
     if job.state == JobState::Open && paused { "paused" } else { state_word(job.state) }
 }
 
-/// How a job stands that was paused or resumed.
+/// The progress of a batched job that was just paused or resumed, for printing.
 struct Held {
     jid: JobId,
     batch: BatchView,

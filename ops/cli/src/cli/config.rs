@@ -1,4 +1,5 @@
-//! `saltern config get|set`: settings that are part of the truth.
+//! The commands `saltern config get` and `saltern config set`, for the settings that are replicated
+//! to all masters.
 
 use super::{CliError, EXIT_USAGE, Session};
 use crate::output::table::Table;
@@ -7,31 +8,34 @@ use saltern_client::segment;
 use saltern_wire::value::from_word;
 use saltern_wire::{Map, Value};
 
-/// Verbs over settings.
+/// The subcommands of `saltern config`.
 #[derive(Debug, clap::Subcommand)]
 pub enum ConfigCommand {
     /// Show all settings, or one
     #[command(after_help = "Example:\n  saltern config get keep_jobs_seconds")]
     Get {
-        /// Which
+        /// The name of the setting to show
         name: Option<String>,
     },
     /// Change a setting on every master
     #[command(after_help = "Example:\n  saltern config set job_ttl_ms 120000")]
     Set {
-        /// Which
+        /// The name of the setting
         name: String,
-        /// To what: a number, true or false
+        /// The new value, such as a number, true or false
         value: String,
     },
 }
 
-/// Carries out a verb.
+/// Runs a `saltern config` subcommand and returns the exit code.
+///
+/// Fails if the value cannot be parsed, if the request fails, or if the output cannot be written.
 pub async fn run(command: ConfigCommand, session: &mut Session) -> Result<u8, CliError> {
     match command {
         ConfigCommand::Get { name } => {
             let answer = session.client.get("/v1/config", "").await?;
             let settings: Map = session.fresh(answer)?;
+
             match name {
                 None => session.screen.show(&Shown(settings))?,
                 Some(name) => match settings.get(&name) {
@@ -52,6 +56,8 @@ pub async fn run(command: ConfigCommand, session: &mut Session) -> Result<u8, Cl
             let path = format!("/v1/config/{}", segment(&name));
             let value = from_word(&value).map_err(|error| CliError::Usage(error.to_string()))?;
             let answer = session.client.put(&path, &value).await?;
+
+            // The response holds all settings. Print only the one that was changed.
             let mut settings: Map = session.fresh(answer)?;
             settings.retain(|known, _| *known == name);
             session.screen.show(&Shown(settings))?;
@@ -61,7 +67,8 @@ pub async fn run(command: ConfigCommand, session: &mut Session) -> Result<u8, Cl
     Ok(0)
 }
 
-/// Settings by name, as the masters know them: they may have some that this build does not.
+/// Replicated settings by name, for printing. They are untyped, because the masters may have
+/// settings that this build does not.
 struct Shown(Map);
 
 impl Page for Shown {

@@ -1,26 +1,28 @@
-//! Spans of time as people write them: `90`, `90s`, `5m`, `12h`, `7d`, `2w`, `250ms`.
+//! Parses durations on the command line, such as `90`, `90s`, `5m`, `12h`, `7d`, `2w` and `250ms`.
 
 use std::time::Duration;
 
-/// Longest span: longer than any queue needs, short enough that nothing overflows when it is added
-/// to a date.
+/// The longest accepted duration, in days. It is longer than any job needs to stay queued, and
+/// short enough that adding it to a date cannot overflow.
 const DAYS_MAX: u64 = 366;
 
-/// Why a text is no span.
+/// The reason why a string is not a valid duration.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DurationError {
-    /// No number and unit.
+    /// The text is not a whole number followed by an optional known unit.
     #[error(
         "{0:?} is not a span of time: write a number and ms, s, m, h, d or w, \
          for example 90s or 7d"
     )]
     Form(String),
-    /// Too long.
+    /// The duration is longer than 366 days.
     #[error("{0:?} is longer than {DAYS_MAX} days")]
     Long(String),
 }
 
-/// Reads a span; seconds if no unit is given.
+/// Parses a duration such as `90s` or `7d`. A number without a unit means seconds.
+///
+/// Fails if the text is malformed or the duration is longer than 366 days.
 pub fn parse(text: &str) -> Result<Duration, DurationError> {
     let text = text.trim();
     let digits = text.len() - text.trim_start_matches(|c: char| c.is_ascii_digit()).len();

@@ -1,5 +1,5 @@
-//! `saltern enrolment`: secrets with which new minions get their keys accepted. The secrets stay on
-//! this machine.
+//! The command `saltern enrolment`, which manages the secrets with which new minions get their keys
+//! accepted automatically. The masters receive only a public key derived from each secret.
 
 use super::duration::parse as parse_duration;
 use super::{CliError, Session};
@@ -17,18 +17,19 @@ use std::time::Duration;
 
 const PATH: &str = "/v1/enrolments";
 
-/// The verbs.
+/// The subcommands of `saltern enrolment`.
 #[derive(Debug, clap::Subcommand)]
 pub enum EnrolmentCommand {
-    /// Make a token for the minion's setting enrolment_token, and print it, this once
+    /// Create a token for the minion setting enrolment_token. It is printed only once
     #[command(after_help = "Example:\n  saltern enrolment token 'web-*' --uses 20 --ttl 1d")]
     Token {
-        /// A glob of the ids that it lets in; a minion gets the pillar of the id that it chooses
+        /// A glob of the minion ids that may use the token. A minion gets the pillar of the id that
+        /// it chooses
         minions: String,
-        /// How many minions it lets in
+        /// The number of minions that may use the token
         #[arg(long, default_value_t = 1)]
         uses: u32,
-        /// How long it is good for, at most 366d
+        /// How long the token is valid, at most 366d
         #[arg(long, default_value = "1h", value_parser = parse_duration)]
         ttl: Duration,
     },
@@ -36,39 +37,44 @@ pub enum EnrolmentCommand {
     #[command(after_help = "Example:\n  saltern enrolment autosign 'web-*' uuid \
                             /etc/salt/autosign_grains/uuid")]
     Autosign {
-        /// A glob of the ids that it lets in
+        /// A glob of the minion ids that may be accepted
         minions: String,
-        /// The grain
+        /// The name of the grain
         grain: String,
-        /// Its values, one a line, as in Salt's autosign_grains_dir
+        /// A file with one allowed value per line, as in Salt's autosign_grains_dir
         file: PathBuf,
-        /// How many minions each value lets in; any number unless given
+        /// The number of minions that may use each value [default: unlimited]
         #[arg(long)]
         uses: Option<u32>,
-        /// How long they are good for; until they are revoked unless given
+        /// How long the values are valid [default: until they are revoked]
         #[arg(long, value_parser = parse_duration)]
         ttl: Option<Duration>,
     },
-    /// Show the tokens and values there are, without their secrets
+    /// List the enrolment tokens and grain values, without their secrets
     #[command(after_help = "Example:\n  saltern enrolment list")]
     List,
-    /// End one at once; minions that it has let in stay
+    /// Revoke a token or grain value immediately. Minions that it has admitted stay accepted
     #[command(after_help = "Example:\n  saltern enrolment revoke 3fa94c07d1e2b568")]
     Revoke {
-        /// Its id
+        /// The id shown by `saltern enrolment list`
         id: TokenId,
     },
 }
 
-/// Carries out a verb.
+/// Runs a `saltern enrolment` subcommand and returns the exit code.
+///
+/// Fails if the file of grain values is unreadable or empty, if a request fails, or if the output
+/// cannot be written.
 pub async fn run(command: EnrolmentCommand, session: &mut Session) -> Result<u8, CliError> {
     match command {
         EnrolmentCommand::Token { minions, uses, ttl } => {
+            // Generate the secret here, and register only its public key with the masters.
             let token = Secret::from_random(session.client.draw());
             let keys = vec![token.public_key()];
             let ttl_ms = Some(cast::millis(ttl));
             let request = EnrolmentRequest { keys, grain: None, minions, uses: Some(uses), ttl_ms };
             session.client.post::<_, Vec<TokenId>>(PATH, &request).await?;
+
             session.screen.show(&Token(token))?;
             session.screen.note(
                 "It is shown once. Give it to the minion as enrolment_token, \
@@ -76,12 +82,13 @@ pub async fn run(command: EnrolmentCommand, session: &mut Session) -> Result<u8,
             )?;
         }
         EnrolmentCommand::Autosign { minions, grain, file, uses, ttl } => {
+            // Each allowed value of the grain acts as a secret with its own public key.
             let keys: Vec<_> = values_in(&file)?
                 .iter()
                 .map(|value| Secret::of_grain(&grain, value).public_key())
                 .collect();
 
-            let terms = EnrolmentRequest {
+            let template = EnrolmentRequest {
                 keys: Vec::new(),
                 grain: Some(grain),
                 minions,
@@ -89,14 +96,15 @@ pub async fn run(command: EnrolmentCommand, session: &mut Session) -> Result<u8,
                 ttl_ms: ttl.map(cast::millis),
             };
 
-            for some in keys.chunks(SECRETS_PER_REQUEST_MAX) {
-                let request = EnrolmentRequest { keys: some.into(), ..terms.clone() };
+            for chunk in keys.chunks(SECRETS_PER_REQUEST_MAX) {
+                let request = EnrolmentRequest { keys: chunk.into(), ..template.clone() };
                 session.client.post::<_, Vec<TokenId>>(PATH, &request).await?;
             }
 
+            // Print the new enrolments in the order of the file.
             let all = list(session).await?.0;
             let in_order_of_file =
-                keys.iter().filter_map(|key| all.iter().find(|held| held.key == *key));
+                keys.iter().filter_map(|key| all.iter().find(|enrolment| enrolment.key == *key));
             session.screen.show(&Enrolments(in_order_of_file.cloned().collect()))?;
         }
         EnrolmentCommand::List => {
@@ -117,20 +125,23 @@ async fn list(session: &mut Session) -> Result<Enrolments, CliError> {
     session.fresh(answer).map(Enrolments)
 }
 
+/// Reads grain values from `file`, one per line, skipping blank lines and `#` comments. Fails if
+/// the file is unreadable or has no values.
 fn values_in(file: &Path) -> Result<Vec<String>, CliError> {
-    let refuse = |cause: String| CliError::Input { path: file.into(), cause };
-    let text = std::fs::read_to_string(file).map_err(|error| refuse(error.to_string()))?;
+    let input_error = |cause: String| CliError::Input { path: file.into(), cause };
+    let text = std::fs::read_to_string(file).map_err(|error| input_error(error.to_string()))?;
     let values =
         text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
     let values: Vec<String> = values.map(str::to_owned).collect();
     if values.is_empty() {
-        Err(refuse("it has no values: write one a line".into()))
+        Err(input_error("it has no values: write one a line".into()))
     } else {
         Ok(values)
     }
 }
 
-/// A token that was made: on stdout alone, so that it can be piped.
+/// A newly created enrolment token, for printing. The default format prints only the token, so that
+/// it can be piped.
 struct Token(Secret);
 
 impl Page for Token {

@@ -1,10 +1,11 @@
-//! `saltern event watch`: what happens, as it happens, from whichever master tells it.
+//! The command `saltern event watch`, which prints the cluster's events as they happen.
 //!
-//! A stream that breaks is taken up at the next master, behind the last event that was seen: events
-//! of the log have a place in one order that all masters share, and are shown once and without a
-//! hole. Where a master no longer holds what followed, the others are asked first; if none does,
-//! the event `salt/gap` says what is missing. What is in no log (presence) may come twice or be
-//! missed.
+//! If the stream breaks, it is resumed at the next master, after the last event received. Events
+//! that come from the Raft log have the same order on all masters, so each is printed exactly once.
+//! If a master no longer has the following events, the other masters are tried first. If none has
+//! them, the event `salt/gap` describes what is missing.
+//!
+//! Events that are not in the log, such as presence events, may be repeated or missed.
 
 use super::{CliError, EXIT_UNREACHABLE, Session};
 use crate::ending::asked_to_end;
@@ -18,17 +19,17 @@ use saltern_wire::{LogIndex, Value};
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// Pause before a stream is opened again.
+/// The pause before a broken event stream is opened again.
 const RECONNECT_PAUSE: Duration = Duration::from_millis(500);
 
-/// How often every server may be unreachable in a row before the command gives up: about half a
-/// minute of a whole cluster being away.
+/// The number of consecutive failures to open the event stream after which the command gives up.
+/// This covers about half a minute in which the entire cluster is offline.
 const ATTEMPTS_MAX: u32 = 60;
 
-/// What a master says that no longer holds what followed an event.
+/// The tag of the event that a master sends if it no longer has the events after the requested one.
 const GAP: &str = "salt/gap";
 
-/// Verbs over events.
+/// The subcommands of `saltern event`.
 #[derive(Debug, clap::Subcommand)]
 pub enum EventCommand {
     /// Print events until Ctrl-C
@@ -37,19 +38,22 @@ pub enum EventCommand {
                             saltern event watch --from 4711.0"
     )]
     Watch {
-        /// Begin behind this event, for example 4711.0: the id that the last one had
+        /// Start after the event with this id, for example 4711.0
         #[arg(long, value_name = "ID")]
         from: Option<String>,
-        /// Only events whose tag matches this glob
+        /// Print only events whose tag matches this glob
         #[arg(long, value_name = "GLOB", default_value = "*")]
         tag: String,
-        /// End after so many events
+        /// Exit after printing this many events
         #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
         count: Option<u64>,
     },
 }
 
-/// Carries out a verb.
+/// Runs `saltern event watch` until a signal arrives or `--count` events are printed, and returns
+/// the exit code.
+///
+/// Fails if the masters refuse the stream or if the output cannot be written.
 pub async fn run(command: EventCommand, session: &mut Session) -> Result<u8, CliError> {
     let EventCommand::Watch { from, tag, count } = command;
     let mut watch = Watch { tag: Glob::new(&tag), left: count, last: None, from };
@@ -60,80 +64,95 @@ pub async fn run(command: EventCommand, session: &mut Session) -> Result<u8, Cli
     }
 }
 
+/// The filter and the stream position of a running `saltern event watch`.
 struct Watch {
     tag: Glob,
-    /// How many events are still wanted, if there is an end.
+    /// The number of events still to print, or `None` for no limit.
     left: Option<u64>,
-    /// The last event of the log that was shown or passed over: its revision and position.
+    /// The log index and position within that entry of the newest log event received, whether
+    /// printed or filtered out.
     last: Option<(LogIndex, u32)>,
-    /// Where the next stream begins.
+    /// The id of the event after which the next stream starts.
     from: Option<String>,
 }
 
 impl Watch {
+    /// Prints events until the requested number is reached, reopening the stream at the next master
+    /// whenever it breaks. Returns the exit code.
     async fn run(&mut self, session: &mut Session) -> Result<u8, CliError> {
-        let mut failed = 0;
-        let mut gaps = 0;
-        let mut opened = false;
-        loop {
-            let broken = match session.client.events("/v1/events", "", self.from.clone()).await {
-                Err(error @ ClientError::Unreachable { .. }) => {
-                    failed += 1;
-                    if failed == ATTEMPTS_MAX || !opened {
-                        session.screen.error(&error.to_string())?;
-                        return Ok(EXIT_UNREACHABLE);
-                    }
-                    None
-                }
-                // A master that is behind the last event catches up, or another one is asked
-                // meanwhile.
-                Err(ClientError::Refused { failure }) if opened && is_passing(failure.code) => {
-                    failed += 1;
-                    if failed == ATTEMPTS_MAX {
-                        return Err(ClientError::Refused { failure }.into());
-                    }
-                    session.client.move_on();
-                    None
-                }
-                Err(error) => return Err(error.into()),
-                Ok(mut events) => loop {
-                    (failed, opened) = (0, true);
-                    let event = match events.next().await {
-                        Ok(event) => event,
-                        Err(error) => break Some(error.to_string()),
-                    };
+        let mut failures = 0;
+        let mut masters_with_gap = 0;
+        let mut was_opened = false;
 
-                    match serde_json::from_str::<Event>(&event.data) {
-                        Ok(told) if told.tag == GAP && gaps + 1 < session.client.servers() => {
-                            gaps += 1;
-                            break Some("it no longer holds what followed".into());
+        // Each iteration opens one stream and reads it until it breaks.
+        loop {
+            let break_reason =
+                match session.client.events("/v1/events", "", self.from.clone()).await {
+                    Err(error @ ClientError::Unreachable { .. }) => {
+                        // Give up at once if no stream ever opened, and otherwise after many attempts.
+                        failures += 1;
+                        if failures == ATTEMPTS_MAX || !was_opened {
+                            session.screen.error(&error.to_string())?;
+                            return Ok(EXIT_UNREACHABLE);
                         }
-                        Ok(told) => {
-                            gaps = 0;
-                            self.from = event.id.or(self.from.take());
-                            if self.show(told, session)? {
-                                return Ok(0);
+                        None
+                    }
+                    // The master may be lagging behind the last event. Try the next master while it
+                    // catches up.
+                    Err(ClientError::Refused { failure })
+                        if was_opened && is_passing(failure.code) =>
+                    {
+                        failures += 1;
+                        if failures == ATTEMPTS_MAX {
+                            return Err(ClientError::Refused { failure }.into());
+                        }
+                        session.client.move_on();
+                        None
+                    }
+                    Err(error) => return Err(error.into()),
+                    Ok(mut events) => loop {
+                        failures = 0;
+                        was_opened = true;
+                        let event = match events.next().await {
+                            Ok(event) => event,
+                            Err(error) => break Some(error.to_string()),
+                        };
+
+                        match serde_json::from_str::<Event>(&event.data) {
+                            // This master lacks some events. Try the others before accepting the gap.
+                            Ok(decoded)
+                                if decoded.tag == GAP
+                                    && masters_with_gap + 1 < session.client.servers() =>
+                            {
+                                masters_with_gap += 1;
+                                break Some("it no longer holds what followed".into());
+                            }
+                            Ok(decoded) => {
+                                masters_with_gap = 0;
+                                self.from = event.id.or(self.from.take());
+                                if self.show(decoded, session)? {
+                                    return Ok(0);
+                                }
+                            }
+                            // Skip an unreadable event, because every master would send the same one.
+                            Err(error) => {
+                                let id = event.id.as_deref().unwrap_or("without an id");
+                                session.screen.warn(&format!(
+                                    "passed over event {id}, which cannot be read: {error}"
+                                ))?;
+                                self.from = event.id.or(self.from.take());
                             }
                         }
-                        // Every master would send the same: it is passed over.
-                        Err(error) => {
-                            let id = event.id.as_deref().unwrap_or("without an id");
-                            session.screen.warn(&format!(
-                                "passed over event {id}, which cannot be read: {error}"
-                            ))?;
-                            self.from = event.id.or(self.from.take());
-                        }
-                    }
-                },
-            };
+                    },
+                };
 
-            if let Some(cause) = broken {
+            if let Some(cause) = break_reason {
                 let server = session.client.server();
-                let behind =
+                let resume_point =
                     self.from.as_ref().map_or_else(String::new, |id| format!(" behind event {id}"));
-                session
-                    .screen
-                    .warn(&format!("{server}: {cause}; going on at the next master{behind}"))?;
+                session.screen.warn(&format!(
+                    "{server}: {cause}; going on at the next master{resume_point}"
+                ))?;
                 session.client.move_on();
             }
 
@@ -141,7 +160,8 @@ impl Watch {
         }
     }
 
-    /// Shows an event that is new and wanted; whether it was the last one wanted.
+    /// Prints `event` if it is new and matches the tag filter. Returns whether the requested number
+    /// of events has now been printed.
     fn show(&mut self, event: Event, session: &mut Session) -> Result<bool, CliError> {
         if !self.is_new(&event) || !self.tag.matches(&event.tag) {
             return Ok(false);
@@ -152,18 +172,21 @@ impl Watch {
         Ok(self.left == Some(0))
     }
 
+    /// Returns whether `event` was not received before, and records its position. Events that are
+    /// not in the log have revision 0 and always count as new.
     fn is_new(&mut self, event: &Event) -> bool {
         if event.revision == LogIndex(0) {
             return true;
         }
-        let at = Some((event.revision, event.position));
-        let new = at > self.last;
-        self.last = self.last.max(at);
+        let position = Some((event.revision, event.position));
+        let new = position > self.last;
+        self.last = self.last.max(position);
         new
     }
 }
 
-/// Whether the same master, or another one, may do it in a moment.
+/// Returns whether the API error `code` is temporary, so that a retry at the same or another master
+/// may succeed.
 fn is_passing(code: ApiErrorCode) -> bool {
     match code {
         ApiErrorCode::NoQuorum
@@ -179,7 +202,8 @@ fn is_passing(code: ApiErrorCode) -> bool {
     }
 }
 
-/// One event; `TAG<tab>DATA` for people, as `salt-run state.event` prints it.
+/// Formats one event for output. The human-readable formats use `TAG<tab>DATA`, as
+/// `salt-run state.event` does.
 fn text(event: &Event, format: Format) -> String {
     match format {
         Format::Nested | Format::Table => {
@@ -195,7 +219,7 @@ fn text(event: &Event, format: Format) -> String {
     }
 }
 
-/// The data with Salt's time stamp inside.
+/// Returns the event's data with Salt's `_stamp` timestamp field added.
 fn data(event: &Event) -> Value {
     let mut data = event.data.clone();
     if let Value::Object(map) = &mut data {
@@ -223,9 +247,11 @@ mod tests {
     #[test]
     fn events_of_the_log_are_shown_once() {
         let mut watch = Watch { tag: Glob::new("*"), left: None, last: None, from: None };
-        let told = [(5, 0), (5, 1), (5, 0), (6, 0), (5, 2), (0, 0), (0, 0), (7, 0)];
-        let new: Vec<bool> =
-            told.iter().map(|(entry, place)| watch.is_new(&event(*entry, *place, "a"))).collect();
+        let received = [(5, 0), (5, 1), (5, 0), (6, 0), (5, 2), (0, 0), (0, 0), (7, 0)];
+        let new: Vec<bool> = received
+            .iter()
+            .map(|(revision, position)| watch.is_new(&event(*revision, *position, "a")))
+            .collect();
         assert_eq!(new, [true, true, false, true, false, true, true, true]);
     }
 

@@ -1,14 +1,15 @@
 //! Follows one job's events through any master, with failover and a timeout.
 //!
 //! ```text
-//!   next() ─▶ Step      something was told, and the tally has it
-//!          ─▶ Broken    the stream broke off; the next call asks the next master
-//!          ─▶ Quiet     nothing new for as long as the operator wants to wait
-//!          ─▶ Interrupted   Ctrl-C or SIGTERM
+//!   next() ─▶ Step         an event arrived and was added to the tally of returns
+//!          ─▶ Broken       the stream broke, and the next call tries the next master
+//!          ─▶ TimedOut     no new return arrived within the operator's timeout
+//!          ─▶ Interrupted  Ctrl-C or SIGTERM arrived
 //! ```
 //!
-//! **Invariant.** The timeout restarts with every return. While a batch has turns to come it is a
-//! day: the next return may be a turn away, and the job goes on without this client.
+//! The timeout restarts with every return. While a batched job still has queued minions, the
+//! timeout is one day. The next return may have to wait for a free slot, and the job continues
+//! without this client anyway.
 
 use super::progress::{self, RunProgress};
 use super::tally::{Step, Tally};
@@ -21,70 +22,81 @@ use std::pin::Pin;
 use std::time::Duration;
 use tokio::time::{Sleep, sleep};
 
-/// Pause before a stream is opened again: a master that ends streams at once must not be asked in a
-/// tight loop.
+/// The pause before a broken stream is opened again. It prevents a tight loop against a master that
+/// closes streams immediately.
 const RECONNECT_PAUSE: Duration = Duration::from_millis(250);
 
-/// Longest patience, in seconds: a day.
+/// The longest time to wait for a job's next return, in seconds (one day).
 pub const PATIENCE_S_MAX: u64 = 86_400;
 
-/// What came next.
+/// The result of waiting for the next event of a followed job.
 #[derive(Debug)]
 pub enum Happened {
-    /// The job went on, and the tally knows it.
+    /// The job may have progressed. The tally of its returns is already updated.
     Step(Step),
-    /// A master broke off, for this reason; the next one is asked.
+    /// The event stream broke, with this message. The next call tries the next master.
     Broken(String),
-    /// Nothing new came for as long as the operator wants to wait.
+    /// No new return arrived within the operator's timeout.
     Quiet,
-    /// Ctrl-C or SIGTERM: the code to end with.
+    /// A signal such as Ctrl-C arrived. The field is the exit code.
     Interrupted(u8),
 }
 
-/// One job as it is followed.
+/// A reader of one job's event stream, with failover between masters, a timeout and signal
+/// handling.
 pub struct Follow {
     path: String,
+    /// The open event stream, or `None` if one must be opened.
     events: Option<Events>,
+    /// The time to wait for the next return.
     patience: Duration,
+    /// The timer that fires when the wait for the next return has timed out.
     quiet: Pin<Box<Sleep>>,
     interrupt: AskedToEnd,
-    /// Whether the last stream broke off.
+    /// Whether the last stream broke, so that the next attempt must pause first.
     broke: bool,
+    /// The display of the progress of state runs, if enabled.
     progress: Option<RunProgress>,
 }
 
 impl Follow {
-    /// Follows `jid`; `patience` without a new return is too long.
-    pub fn new(jid: JobId, patience: Duration) -> Self {
+    /// Creates a follower for job `jid` that times out after `timeout` without a new return. Also
+    /// installs the handlers for Ctrl-C and other termination signals.
+    pub fn new(jid: JobId, timeout: Duration) -> Self {
         Self {
             path: format!("/v1/jobs/{jid}/events"),
             events: None,
-            patience,
-            quiet: Box::pin(sleep(patience)),
+            patience: timeout,
+            quiet: Box::pin(sleep(timeout)),
             interrupt: asked_to_end(),
             broke: false,
             progress: None,
         }
     }
 
-    /// Tells how far state runs have come while no return arrives, and waits for as long as a
-    /// connected minion runs one.
+    /// Enables printing the progress of state runs while no return arrives. The follower then keeps
+    /// waiting for as long as a connected minion is running states.
     pub fn show_progress(&mut self) {
         self.progress = Some(RunProgress::default());
     }
 
-    /// Begins the patience anew.
+    /// Restarts the timeout for the next return.
     pub fn wait_on(&mut self) {
         self.quiet = Box::pin(sleep(self.patience));
     }
 
-    /// What comes next; the tally has taken it in.
+    /// Waits for the job's next event and adds it to `tally`, opening the event stream first if
+    /// necessary. A timeout, a broken stream and a signal are returned as values.
+    ///
+    /// Fails if the caller lacks permission to follow the job, or if showing the progress fails.
     pub async fn next(
         &mut self,
         tally: &mut Tally,
         session: &mut Session,
     ) -> Result<Happened, CliError> {
         let Self { path, events, quiet, interrupt, broke, .. } = self;
+
+        // After a broken stream, pause before reconnecting.
         if *broke {
             tokio::select! {
                 () = sleep(RECONNECT_PAUSE) => *broke = false,
@@ -94,11 +106,14 @@ impl Follow {
             return Box::pin(self.next(tally, session)).await;
         }
 
+        // Open the stream if necessary. Only a permission error is fatal.
         let stream = match events {
             Some(stream) => stream,
             None => {
                 let opened = tokio::select! {
-                    opened = session.client.events(path, "", None) => opened.map_err(CliError::from),
+                    opened = session.client.events(path, "", None) => {
+                        opened.map_err(CliError::from)
+                    }
                     () = &mut *quiet => return Ok(Happened::Quiet),
                     code = &mut *interrupt => return Ok(Happened::Interrupted(code)),
                 };
@@ -118,9 +133,12 @@ impl Follow {
             }
         };
 
+        // Wait for an event. While none arrives, show the progress periodically if that is enabled.
         let event = tokio::select! {
             event = stream.next() => event,
-            () = sleep(progress::EVERY), if self.progress.is_some() => return self.look(tally, session).await,
+            () = sleep(progress::EVERY), if self.progress.is_some() => {
+                return self.look(tally, session).await;
+            }
             () = &mut *quiet => return Ok(Happened::Quiet),
             code = &mut *interrupt => return Ok(Happened::Interrupted(code)),
         };
@@ -135,36 +153,43 @@ impl Follow {
         }
     }
 
+    /// Prints the progress of the job's state runs, and restarts the timeout if a minion is still
+    /// running states. The longer timeout of a batch with queued minions is left alone.
     async fn look(&mut self, tally: &Tally, session: &mut Session) -> Result<Happened, CliError> {
-        let runs = tokio::select! {
-            runs = self.progress.get_or_insert_default().show(tally.jid, session) => runs?,
+        let is_running = tokio::select! {
+            shown = self.progress.get_or_insert_default().show(tally.jid, session) => shown?,
             code = &mut self.interrupt => return Ok(Happened::Interrupted(code)),
         };
-        if runs && !tally.has_turns_to_come() {
+        if is_running && !tally.has_turns_to_come() {
             self.wait_on();
         }
         Ok(Happened::Step(Step::Nothing))
     }
 
+    /// Drops the current stream, which failed with `cause`, and makes the next call try the next
+    /// master. Returns the event that reports this.
     fn broken(&mut self, cause: String, session: &mut Session) -> Happened {
         let cause = format!("{}: {cause}; asking the next master", session.client.server());
         session.client.move_on();
-        (self.events, self.broke) = (None, true);
+        self.events = None;
+        self.broke = true;
         Happened::Broken(cause)
     }
 
-    /// Tells the tally, and waits on accordingly.
+    /// Adds `event` to `tally`, adjusts the timeout, and returns the resulting step of the job.
     fn take(&mut self, event: JobEvent, tally: &mut Tally) -> Step {
         let step = tally.handle_event(event);
         match &step {
             Step::Returned(_) if !tally.has_turns_to_come() => self.wait_on(),
             Step::Batch(batch) => {
-                let goes_on = batch.held > 0 && !batch.status.paused;
-                self.quiet = Box::pin(sleep(if goes_on {
+                // While minions are queued, the next return may have to wait long for a free slot.
+                let has_queued_minions = batch.held > 0 && !batch.status.paused;
+                let timeout = if has_queued_minions {
                     Duration::from_secs(PATIENCE_S_MAX)
                 } else {
                     self.patience
-                }));
+                };
+                self.quiet = Box::pin(sleep(timeout));
             }
             Step::Returned(_) | Step::GivenUp(_) | Step::Nothing | Step::Done => {}
         }

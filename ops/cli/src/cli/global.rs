@@ -1,4 +1,5 @@
-//! Options that every command takes: which masters, who asks, and how it is shown.
+//! The options that every command takes: the masters to contact, the caller's credentials and the
+//! output format.
 
 use super::CliError;
 use crate::output::{ColorWhen, Format};
@@ -13,17 +14,18 @@ use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::sync::Arc;
 
-/// Longest token file, in bytes: a token is one short line.
+/// The maximum size of a token file, in bytes. A token is one short line.
 const TOKEN_BYTES_MAX: u64 = 16 * 1024;
 
-/// Most servers: a cluster has at most 32 masters.
+/// The maximum number of `--server` addresses, which is the maximum number of masters in a cluster
+/// (32).
 const SERVERS_MAX: usize = saltern_wire::limits::MASTERS_MAX;
 
-/// Options of every command.
+/// The options that every `saltern` command takes.
 #[derive(Debug, Clone, clap::Args)]
 #[command(next_help_heading = "Global options")]
 pub struct Global {
-    /// How data is written to stdout
+    /// The format of the data on stdout
     #[arg(
         short,
         long,
@@ -34,37 +36,61 @@ pub struct Global {
         default_value = "nested"
     )]
     pub output: Format,
-    /// When colours are used; NO_COLOR is honoured
+    /// When to use colours. NO_COLOR is honoured
     #[arg(long, global = true, value_enum, value_name = "WHEN", default_value = "auto")]
     pub color: ColorWhen,
-    /// A master's API, repeatable: unix:///PATH or https://HOST[:4511]; tried in this order
-    #[arg(long, global = true, env = unless_empty("SALTERN_SERVER"), value_name = "URL", default_value = SOCKET_DEFAULT)]
+    /// The address of a master's API: unix:///PATH or https://HOST[:4511]. Repeat it to try several
+    /// masters in order
+    #[arg(
+        long,
+        global = true,
+        env = unless_empty("SALTERN_SERVER"),
+        value_name = "URL",
+        default_value = SOCKET_DEFAULT
+    )]
     server: Vec<ServerList>,
-    /// A file with the token to act under, also on a unix socket (or the variable SALTERN_TOKEN)
+    /// A file with the API token to use, also on a Unix socket. Alternatively, set the variable
+    /// SALTERN_TOKEN
     #[arg(long, global = true, env = unless_empty("SALTERN_TOKEN_FILE"), value_name = "FILE")]
     pub token_file: Option<PathBuf>,
     /// Trust the masters of the cluster whose CA has this fingerprint
-    #[arg(long, global = true, env = unless_empty("SALTERN_CA_FINGERPRINT"), value_name = "HEX", conflicts_with = "ca_file")]
+    #[arg(
+        long,
+        global = true,
+        env = unless_empty("SALTERN_CA_FINGERPRINT"),
+        value_name = "HEX",
+        conflicts_with = "ca_file"
+    )]
     pub ca_fingerprint: Option<Fingerprint>,
     /// Trust the CA certificates in this PEM file
     #[arg(long, global = true, env = unless_empty("SALTERN_CA_FILE"), value_name = "FILE")]
     pub ca_file: Option<PathBuf>,
-    /// Read only what a majority confirms to be current; without a quorum that fails (exit 75)
+    /// Read only data that a majority of masters confirms to be current. Without a quorum, exit
+    /// with 75
     #[arg(long, global = true)]
     pub consistent: bool,
-    /// Show how current an answer is: json and yaml are wrapped in the API's metadata, the rest
-    /// gets a line on stderr
+    /// Show how current the data is. The formats json and yaml include the API's metadata, and the
+    /// others print a line on stderr
     #[arg(long, global = true)]
     pub as_of: bool,
     /// Repeat a read-only command until Ctrl-C, at this interval (2 s by default)
-    #[arg(long, global = true, value_name = "SPAN", num_args = 0..=1, require_equals = true, default_missing_value = "2s", value_parser = super::duration::parse)]
+    #[arg(
+        long,
+        global = true,
+        value_name = "SPAN",
+        num_args = 0..=1,
+        require_equals = true,
+        default_missing_value = "2s",
+        value_parser = super::duration::parse
+    )]
     pub watch: Option<std::time::Duration>,
-    /// Repeat a write whose outcome was unknown: finds the first answer instead of writing twice
+    /// Repeat a write whose outcome was unknown. If it already happened, its result is returned and
+    /// it is not written twice
     #[arg(long, global = true, value_name = "HEX")]
     pub request_id: Option<RequestId>,
 }
 
-/// One `--server`, or `SALTERN_SERVER`.
+/// The list of server addresses in one `--server` option or in `SALTERN_SERVER`.
 #[derive(Debug, Clone)]
 struct ServerList(Vec<ServerAddress>);
 
@@ -76,13 +102,17 @@ impl FromStr for ServerList {
     }
 }
 
-/// The name of a variable, unless it is set to nothing, as environment files leave them.
+/// Returns `name`, or `None` if that environment variable is set but empty. This makes clap ignore
+/// the empty variables that environment files often leave.
 fn unless_empty(name: &'static str) -> Option<&'static str> {
     std::env::var_os(name).is_none_or(|value| !value.is_empty()).then_some(name)
 }
 
 impl Global {
-    /// A client of the chosen masters. Reads the token and the CA file.
+    /// Builds an API client for the selected masters.
+    ///
+    /// Fails with `Usage` if the number of servers is out of range, or if the token or the CA is
+    /// unreadable, invalid or missing where required.
     pub fn client(&self, entropy: Arc<dyn Entropy>) -> Result<Client, CliError> {
         let mut client = Client::new(self.servers()?, entropy, self.request_id);
         client.set_consistent(self.consistent);
@@ -90,7 +120,10 @@ impl Global {
         Ok(client)
     }
 
-    /// The chosen masters, each by itself. Reads the token and the CA file.
+    /// Returns the selected servers, each with its token and trusted CA.
+    ///
+    /// Fails with `Usage` if the number of servers is out of range, if the token or the CA file is
+    /// unreadable or invalid, or if an `tls_config` server is named without a CA.
     pub fn servers(&self) -> Result<Vec<Server>, CliError> {
         let count = self.addresses().count();
         if !(1..=SERVERS_MAX).contains(&count) {
@@ -99,9 +132,11 @@ impl Global {
             return Err(CliError::Usage(message));
         }
 
-        // The token is read once: its file may be a pipe.
+        // Read the token only once, because its file may be a pipe.
         let token = self.token()?;
-        let mut https = None;
+
+        // All `https` servers share one TLS configuration, which is built on first use.
+        let mut tls_config = None;
         let mut servers = Vec::with_capacity(count);
         for address in self.addresses() {
             servers.push(match address {
@@ -111,9 +146,9 @@ impl Global {
                     authorities: self.authorities()?,
                 },
                 ServerAddress::Https(address) => {
-                    let tls = match &https {
-                        Some(known) => known,
-                        None => https.insert(Arc::new(self.tls()?)),
+                    let tls = match &tls_config {
+                        Some(config) => config,
+                        None => tls_config.insert(Arc::new(self.tls()?)),
                     };
                     Server::Https {
                         address: address.clone(),
@@ -127,8 +162,8 @@ impl Global {
         Ok(servers)
     }
 
-    /// What may help a caller who was denied: the kernel vouches for callers of a socket, a token
-    /// for those over https.
+    /// Returns advice to print when access is denied. It depends on the transport, because callers
+    /// are identified by a token over `https`, and by their Unix user or a token on a socket.
     pub fn advice_when_denied(&self) -> &'static str {
         if self.addresses().any(|server| matches!(server, ServerAddress::Https(_))) {
             "Over https a token proves who asks: --token-file FILE, or the variable SALTERN_TOKEN."
@@ -153,6 +188,8 @@ impl Global {
         trust.fingerprints().map_err(|error| CliError::Usage(error.to_string()))
     }
 
+    /// Builds the TLS configuration for `https` servers. Fails if no CA was named or its file is
+    /// invalid.
     fn tls(&self) -> Result<rustls::ClientConfig, CliError> {
         let Some(trust) = self.trust() else {
             let message = "an https server needs --ca-fingerprint HEX or --ca-file FILE; \
@@ -162,6 +199,8 @@ impl Global {
         tls::client(&trust).map_err(|error| CliError::Usage(error.to_string()))
     }
 
+    /// Returns the API token from `--token-file`, or else from `SALTERN_TOKEN`, or `None` if
+    /// neither is set. Fails if the token is unreadable or malformed.
     fn token(&self) -> Result<Option<Token>, CliError> {
         if let Some(path) = &self.token_file {
             return token_from(path).map(Some);
@@ -179,19 +218,21 @@ impl Global {
     }
 }
 
+/// Reads an API token from the file at `path`. Fails if the file is unreadable, too large or holds
+/// no valid token.
 fn token_from(path: &Path) -> Result<Token, CliError> {
-    let refuse = |cause: &dyn std::fmt::Display| {
+    let usage_error = |cause: &dyn std::fmt::Display| {
         CliError::Usage(format!(
             "token file {}: {cause}; it holds one word of visible ASCII",
             path.display()
         ))
     };
 
-    let length = std::fs::metadata(path).map_err(|error| refuse(&error))?.len();
+    let length = std::fs::metadata(path).map_err(|error| usage_error(&error))?.len();
     if length > TOKEN_BYTES_MAX {
-        return Err(refuse(&format!("it has {length} bytes, the limit is {TOKEN_BYTES_MAX}")));
+        return Err(usage_error(&format!("it has {length} bytes, the limit is {TOKEN_BYTES_MAX}")));
     }
 
-    let text = std::fs::read_to_string(path).map_err(|error| refuse(&error))?;
-    Token::new(&text).ok_or_else(|| refuse(&"it holds no token"))
+    let text = std::fs::read_to_string(path).map_err(|error| usage_error(&error))?;
+    Token::new(&text).ok_or_else(|| usage_error(&"it holds no token"))
 }

@@ -1,4 +1,5 @@
-//! `saltern job why JID MINION`: one minion's part of a job, step by step.
+//! The command `saltern job why JID MINION`, which shows the history of a job on one minion, step
+//! by step.
 
 use super::job::progress_word;
 use super::{CliError, EXIT_NO_MATCH, Session};
@@ -9,7 +10,8 @@ use saltern_client::query;
 use saltern_wire::api::{ApiErrorCode, HistoryStepKind, JobHistory};
 use saltern_wire::{JobId, MinionId, Value};
 
-/// Asks for the history and shows it.
+/// Fetches and prints the history of job `jid` on `minion`. Returns the exit code, which is
+/// `EXIT_NO_MATCH` if the masters report that the minion does not match the job.
 pub(super) async fn run(
     jid: JobId,
     minion: &MinionId,
@@ -34,7 +36,7 @@ pub(super) async fn run(
     Ok(0)
 }
 
-/// A history as people read it: one line a step, times in front.
+/// The history of a job on one minion, for printing with one line per step and the time first.
 struct HistoryPage(JobHistory);
 
 impl Page for HistoryPage {
@@ -51,11 +53,15 @@ impl Page for HistoryPage {
         let head = format!("{jid} on {minion}: {}", progress_word(*state));
         let mut out = format!("{}\n", style::paint(HEAD, &style::clean(&head)));
         for step in steps {
-            // What is so now has no time; what is past and was not noted has none either.
-            let now = matches!(step.step, HistoryStepKind::Presence | HistoryStepKind::Delivery);
-            let at = step
-                .at
-                .map_or_else(|| if now { "now" } else { "" }.to_owned(), |at| at.to_string());
+            // Steps that describe the current state have no time and are shown as "now". Past steps
+            // whose time was not recorded get a blank.
+            let is_current =
+                matches!(step.step, HistoryStepKind::Presence | HistoryStepKind::Delivery);
+            let at = match step.at {
+                Some(time) => time.to_string(),
+                None if is_current => "now".to_owned(),
+                None => String::new(),
+            };
             let word = style::paint(KEY, &format!("{:9}", step.step.as_str()));
             out += &format!("    {at:27}  {word}  {}\n", style::clean(&step.text));
         }

@@ -1,4 +1,4 @@
-//! `saltern job list|active|show|why|pause|resume|kill`.
+//! The commands `saltern job list`, `active`, `show`, `why`, `pause`, `resume` and `kill`.
 
 use super::lookup::{self, JobFilter};
 use super::target::shown as target_shown;
@@ -13,7 +13,7 @@ use saltern_wire::job::Progress;
 use saltern_wire::{JobId, LogicalTime, Map, MinionId, Value};
 use serde_json::json;
 
-/// Verbs over jobs.
+/// The subcommands of `saltern job`.
 #[derive(Debug, clap::Subcommand)]
 pub enum JobCommand {
     /// List jobs, newest first
@@ -22,50 +22,58 @@ pub enum JobCommand {
                             --minion web-2 --since 12h"
     )]
     List {
-        /// How many at most
-        #[arg(long, value_name = "N", default_value_t = 50, value_parser = clap::value_parser!(u32).range(1..=1000))]
+        /// The maximum number of jobs to list
+        #[arg(
+            long,
+            value_name = "N",
+            default_value_t = 50,
+            value_parser = clap::value_parser!(u32).range(1..=1000)
+        )]
         limit: u32,
         #[command(flatten)]
         filter: JobFilter,
     },
-    /// List jobs that a minion still owes an answer for
+    /// List jobs that are still waiting for a minion's return
     #[command(after_help = "Example:\n  saltern job active")]
     Active,
-    /// Show a job with everything it returned
+    /// Show a job with all of its returns
     #[command(after_help = "Example:\n  saltern job show 20261123000630290107 -o json")]
     Show {
-        /// The job
+        /// The job id
         jid: JobId,
     },
-    /// Say of every minion that has not answered why not, or tell one minion's part step by step
+    /// Explain why minions have not returned a job, or show one minion's history of the job
     #[command(after_help = "Example:\n  saltern job why 20261123000630290107 web-b")]
     Why {
-        /// The job
+        /// The job id
         jid: JobId,
-        /// The minion to trace, from the job's opening to its result
+        /// The minion whose history to show, from the job's submission to its result
         minion: Option<MinionId>,
     },
-    /// Pause a job that was started with --batch; minions that already have it go on
+    /// Pause a job that was started with --batch. Minions that already have the job continue
     #[command(after_help = "Example:\n  saltern job pause 20261123000630290107")]
     Pause {
-        /// The job
+        /// The job id
         jid: JobId,
     },
     /// Resume a paused job
     #[command(after_help = "Example:\n  saltern job resume 20261123000630290107")]
     Resume {
-        /// The job
+        /// The job id
         jid: JobId,
     },
-    /// Give a job to no further minion, and ask the minions that may run it to stop
+    /// Stop sending a job to minions, and request the minions that may be running it to stop
     #[command(after_help = "Example:\n  saltern job kill 20261123000630290107")]
     Kill {
-        /// The job
+        /// The job id
         jid: JobId,
     },
 }
 
-/// Carries out a verb.
+/// Runs a `saltern job` subcommand and returns the exit code.
+///
+/// Fails if a request fails, for example because the job does not exist, or if the output cannot be
+/// written.
 pub async fn run(command: JobCommand, session: &mut Session) -> Result<u8, CliError> {
     match command {
         JobCommand::List { limit, filter } => {
@@ -95,6 +103,7 @@ pub async fn run(command: JobCommand, session: &mut Session) -> Result<u8, CliEr
     }
 }
 
+/// Prints a page of jobs, with a hint on how to get the next page if there is one.
 fn list(page: JobPage, session: &mut Session) -> Result<u8, CliError> {
     let next = page.next;
     session.screen.show(&Listed(page))?;
@@ -104,6 +113,8 @@ fn list(page: JobPage, session: &mut Session) -> Result<u8, CliError> {
     Ok(0)
 }
 
+/// Prints why each missing minion has not returned job `jid`. If `minion` is given, prints that
+/// minion's history of the job instead.
 async fn why(jid: JobId, minion: Option<MinionId>, session: &mut Session) -> Result<u8, CliError> {
     if let Some(minion) = minion {
         return super::history::run(jid, &minion, session).await;
@@ -121,7 +132,7 @@ async fn why(jid: JobId, minion: Option<MinionId>, session: &mut Session) -> Res
     Ok(0)
 }
 
-/// `2026, Nov 23 00:04:56.337738`, as Salt writes it.
+/// Formats `time` as Salt formats a job's start time, such as `2026, Nov 23 00:04:56.337738`.
 pub(crate) fn start_time(time: LogicalTime) -> String {
     let micros = i64::try_from(time.unix_micros()).ok();
     match micros.and_then(|micros| jiff::Timestamp::from_microsecond(micros).ok()) {
@@ -130,7 +141,8 @@ pub(crate) fn start_time(time: LogicalTime) -> String {
     }
 }
 
-/// Positional arguments, then the named ones as one object, as Salt lists them.
+/// Returns the job's arguments as Salt lists them: the positional ones, followed by one object with
+/// the keyword arguments if there are any.
 fn arguments(job: &JobSummary) -> Vec<Value> {
     let mut arguments = job.arguments.clone();
     if !job.keywords.is_empty() {
@@ -139,7 +151,8 @@ fn arguments(job: &JobSummary) -> Vec<Value> {
     arguments
 }
 
-/// A job under Salt's headings.
+/// Returns the summary of `job` as a map with Salt's field names, such as `Function` and
+/// `StartTime`.
 fn headings(job: &JobSummary) -> Map {
     let entries = json!({
         "Arguments": arguments(job),
@@ -152,12 +165,12 @@ fn headings(job: &JobSummary) -> Map {
         "User": job.user,
     });
 
-    let mut headings = if let Value::Object(map) = entries { map } else { Map::new() };
-    if let Some(stands) = &job.batch {
-        headings.insert("Batch".into(), batch::line(stands).into());
+    let mut fields = if let Value::Object(map) = entries { map } else { Map::new() };
+    if let Some(batch_view) = &job.batch {
+        fields.insert("Batch".into(), batch::line(batch_view).into());
     }
 
-    headings
+    fields
 }
 
 pub(super) fn state_word(state: JobState) -> &'static str {
@@ -184,7 +197,7 @@ pub(super) fn progress_word(progress: Progress) -> &'static str {
     }
 }
 
-/// A page of jobs.
+/// One page of the job list, for printing.
 struct Listed(JobPage);
 
 impl Page for Listed {
@@ -219,7 +232,7 @@ impl Page for Listed {
     }
 }
 
-/// One job, whole.
+/// One job with all of its returns, for printing.
 struct Shown(JobView);
 
 impl Page for Shown {
@@ -232,10 +245,15 @@ impl Page for Shown {
         entries.insert("Master".into(), self.0.master.as_str().into());
         entries.insert("Minions".into(), document(&self.0.minions));
 
+        // Collect the returns, and the reasons why the other minions have not returned.
         let result = |view: &saltern_wire::api::ReturnView| {
             json!({
-                "return": view.value, "retcode": view.retcode, "success": view.success,
-                "state": progress_word(view.state), "master": view.master, "duration_ms": view.duration_ms,
+                "return": view.value,
+                "retcode": view.retcode,
+                "success": view.success,
+                "state": progress_word(view.state),
+                "master": view.master,
+                "duration_ms": view.duration_ms,
             })
         };
 
@@ -253,6 +271,8 @@ impl Page for Shown {
             .chain(&self.0.unmatched)
             .map(|missing| (missing.minion.to_string(), Value::from(missing.reason.as_str())))
             .collect();
+
+        // Leave out empty sections. `Missing-by` shows how many masters contributed to the reasons.
         if !results.is_empty() {
             entries.insert("Result".into(), results.into());
         }
@@ -295,7 +315,7 @@ impl Page for Shown {
     }
 }
 
-/// Who has not answered.
+/// The minions that have not returned a job, with the reasons, for printing.
 struct Why(Vec<Missing>);
 
 impl Page for Why {
@@ -328,13 +348,16 @@ impl Page for Why {
     }
 }
 
-/// What ending a job came to.
+/// The result of killing a job, for printing.
 struct Killing(Killed);
 
 impl Page for Killing {
     fn document(&self) -> Value {
         json!({
-            "killed": self.0.killed, "not_started": self.0.not_started, "jid": self.0.jid, "targeted": self.0.targeted,
+            "killed": self.0.killed,
+            "not_started": self.0.not_started,
+            "jid": self.0.jid,
+            "targeted": self.0.targeted,
         })
     }
 

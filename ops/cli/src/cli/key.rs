@@ -1,4 +1,5 @@
-//! `saltern key list|show|accept|reject|delete`.
+//! The commands `saltern key list`, `show`, `accept`, `reject` and `delete`, which manage minion
+//! keys.
 
 use super::{CliError, EXIT_NO_MATCH, Session};
 use crate::output::style::{self, BAD, DENIED, KEY, REJECTED, TEXT};
@@ -11,67 +12,68 @@ use saltern_wire::target::glob::Glob;
 use saltern_wire::{MinionId, Value};
 use serde_json::json;
 
-/// Verbs over keys.
+/// The subcommands of `saltern key`.
 #[derive(Debug, clap::Subcommand)]
 pub enum KeyCommand {
-    /// List keys by what was decided about them
+    /// List keys, grouped by their state
     #[command(after_help = "Example:\n  saltern key list --state pending -o json")]
     List {
-        /// Only keys in this state
+        /// List only keys in this state
         #[arg(long, value_enum, value_name = "STATE")]
         state: Option<State>,
     },
     /// Show keys with their fingerprints, to compare with `saltern-minion fingerprint`
     #[command(after_help = "Example:\n  saltern key show 'web-*'")]
     Show(Selection),
-    /// Let minions work
+    /// Accept keys, so that their minions can run jobs
     #[command(after_help = "Examples:\n  saltern key accept web-a\n  saltern key accept \
                             --fingerprint 4f1c09aa")]
     Accept {
         #[command(flatten)]
         selection: Selection,
-        /// Also take rejected and denied keys
+        /// Also accept rejected and denied keys
         #[arg(long)]
         include_decided: bool,
     },
-    /// Refuse keys and remember it; ends the sessions of accepted ones
+    /// Reject keys and remember the rejection. Minions that were accepted are disconnected
     #[command(after_help = "Example:\n  saltern key reject 'old-*' --include-decided")]
     Reject {
         #[command(flatten)]
         selection: Selection,
-        /// Also take accepted and denied keys
+        /// Also reject accepted and denied keys
         #[arg(long)]
         include_decided: bool,
-        /// Do not ask
+        /// Do not ask for confirmation
         #[arg(short = 'y', long)]
         yes: bool,
     },
-    /// Forget keys: the minions may enrol again, and wait
+    /// Delete keys. Their minions can enrol again and then wait to be accepted
     #[command(after_help = "Example:\n  saltern key delete web-a")]
     Delete {
         #[command(flatten)]
         selection: Selection,
-        /// Do not ask
+        /// Do not ask for confirmation
         #[arg(short = 'y', long)]
         yes: bool,
     },
 }
 
-/// A key's state, in the API's words.
+/// A key state by which `saltern key list` can filter, named as in the API.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum State {
-    /// May work
+    /// The minion can run jobs
     Accepted,
-    /// A second key for an id
+    /// The key claims a minion id that already has another key
     Denied,
-    /// Waits for a decision
+    /// The key waits to be accepted or rejected
     #[value(alias = "unaccepted")]
     Pending,
-    /// Refused and remembered
+    /// The key was rejected, and the rejection is remembered
     Rejected,
 }
 
 impl State {
+    /// Returns whether this filter selects keys in `state`.
     fn is(self, state: KeyState) -> bool {
         matches!(
             (self, state),
@@ -83,22 +85,24 @@ impl State {
     }
 }
 
-/// Which keys.
+/// The arguments that select minion keys.
 #[derive(Debug, Clone, clap::Args)]
 #[group(required = true, multiple = true)]
 pub struct Selection {
-    /// Ids that match this glob
+    /// Select the keys of minions whose id matches this glob
     glob: Option<String>,
-    /// Every key
+    /// Select every key
     #[arg(long, conflicts_with_all = ["glob", "fingerprint"])]
     all: bool,
-    /// The key with this fingerprint, or the only one that begins with these (at least 8) digits;
-    /// among those of one id, if an id is given too
+    /// Select the key with this fingerprint, or the only one that begins with these digits (at
+    /// least 8). If an id is given too, only that minion's keys are considered
     #[arg(long, value_name = "HEX")]
     fingerprint: Option<String>,
 }
 
 impl Selection {
+    /// Converts the arguments to the API's key selection. Fails if `--fingerprint` is combined with
+    /// a glob that is not a single minion id.
     fn select(&self) -> Result<KeySelection, CliError> {
         Ok(match (&self.glob, self.digits()) {
             (Some(id), Some(fingerprint)) => {
@@ -115,17 +119,19 @@ impl Selection {
         })
     }
 
-    /// The fingerprint's digits as masters write them.
+    /// Returns the `--fingerprint` digits as the masters write them, in lower case and without
+    /// colons.
     fn digits(&self) -> Option<String> {
         self.fingerprint.as_ref().map(|digits| digits.replace(':', "").to_lowercase())
     }
 
-    /// Whether every key is meant, in whatever words.
+    /// Returns whether all keys are selected, either by `--all` or by a glob of only `*`.
     fn is_everything(&self) -> bool {
         let all = |glob: &String| !glob.is_empty() && glob.bytes().all(|byte| byte == b'*');
         self.fingerprint.is_none() && self.glob.as_ref().is_none_or(all)
     }
 
+    /// Describes the selection for messages.
     fn shown(&self) -> String {
         match (&self.glob, self.digits()) {
             (Some(id), Some(digits)) => format!("fingerprint {digits} of {id}"),
@@ -141,7 +147,7 @@ impl Selection {
     }
 }
 
-/// A decision over keys.
+/// An operator's decision about minion keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Decision {
     Accept,
@@ -166,7 +172,7 @@ impl Decision {
         }
     }
 
-    /// Which keys it takes.
+    /// Describes the keys to which this decision applies, for the message that none matched.
     fn takes(self, include_decided: bool) -> &'static str {
         match (self, include_decided) {
             (Self::Accept | Self::Reject, false) => {
@@ -179,7 +185,10 @@ impl Decision {
     }
 }
 
-/// Carries out a verb.
+/// Runs a `saltern key` subcommand and returns the exit code.
+///
+/// Fails if the selection is invalid, if the operator declines the confirmation, if a request
+/// fails, or if the output cannot be written.
 pub async fn run(command: KeyCommand, session: &mut Session) -> Result<u8, CliError> {
     match command {
         KeyCommand::List { state } => {
@@ -219,6 +228,8 @@ async fn all(session: &mut Session) -> Result<Vec<KeyView>, CliError> {
     session.fresh(answer)
 }
 
+/// Prompts the operator to confirm `decision` if it applies to all keys and `--yes` was not given.
+/// Fails if the operator does not confirm.
 fn confirm(
     decision: Decision,
     selection: &Selection,
@@ -231,13 +242,15 @@ fn confirm(
     session.confirm(&format!("Every key would be {}.", decision.done()))
 }
 
+/// Sends `decision` for the selected keys to the masters and prints the changes. Returns the exit
+/// code, which is `EXIT_NO_MATCH` if a specific selection changed no key.
 async fn decide(
     decision: Decision,
     selection: &Selection,
     include_decided: bool,
     session: &mut Session,
 ) -> Result<u8, CliError> {
-    // Delete takes every state by itself; the field is about the other two.
+    // Deleting always applies to keys in every state. The API's flag is only for accept and reject.
     let include = include_decided && decision != Decision::Delete;
     let body = KeyDecision { select: selection.select()?, include_decided: include };
     let answer = match session.client.post(decision.path(), &body).await.map_err(CliError::from) {
@@ -262,20 +275,22 @@ async fn decide(
         return Ok(0);
     }
 
-    let takes = decision.takes(include_decided);
-    session.screen.note(&format!("The {} does not match any {takes}.", selection.shown()))?;
+    let eligible = decision.takes(include_decided);
+    session.screen.note(&format!("The {} does not match any {eligible}.", selection.shown()))?;
 
-    // "All of none" is done already; a name that is not there is a mistake.
+    // Selecting all keys succeeds even if there are none. A specific selection that matches nothing
+    // is a mistake.
     Ok(if selection.is_everything() { 0 } else { EXIT_NO_MATCH })
 }
 
-/// Salt's `salt-key -L`.
+/// A list of keys, for printing in the format of `salt-key -L`.
 struct KeyList {
     keys: Vec<KeyView>,
+    /// The only state whose section is printed, or `None` for all sections.
     only: Option<State>,
 }
 
-/// The sections of a list, in Salt's order.
+/// The state, heading and colour of each section of a key list, in Salt's order.
 const SECTIONS: [(State, &str, anstyle::Style); 4] = [
     (State::Accepted, "Accepted Keys:", TEXT),
     (State::Denied, "Denied Keys:", DENIED),
@@ -323,7 +338,7 @@ impl Page for KeyList {
     }
 }
 
-/// The beginning of a fingerprint: enough to choose a key by.
+/// Returns the first 16 digits of `fingerprint`, which are enough to select a key.
 fn short(fingerprint: Fingerprint) -> String {
     fingerprint.to_string().chars().take(16).collect()
 }
@@ -337,7 +352,7 @@ fn state_word(state: KeyState) -> &'static str {
     }
 }
 
-/// Keys with everything known about them.
+/// Keys with all of their details, for printing.
 struct KeyDetails(Vec<KeyView>);
 
 impl Page for KeyDetails {
@@ -354,7 +369,7 @@ impl Page for KeyDetails {
             let mut details = document(key);
             if let Value::Object(map) = &mut details {
                 map.shift_remove("minion");
-                // Documents carry microseconds; people read dates.
+                // The JSON form has times in microseconds. Show readable dates instead.
                 map.insert("submitted".into(), key.submitted.to_string().into());
                 if let Some(decided) = key.decided {
                     map.insert("decided".into(), decided.to_string().into());
@@ -378,7 +393,7 @@ impl Page for KeyDetails {
     }
 }
 
-/// What a decision changed.
+/// The keys that were accepted, rejected or deleted, for printing.
 struct Decided {
     decision: Decision,
     keys: Vec<KeyView>,

@@ -1,8 +1,8 @@
-//! What several commands look up: a job with its returns, jobs by what they were, and ids that no
-//! minion has.
+//! Queries that several commands share: fetching a job with its returns, listing jobs by a filter,
+//! and finding the ids in a target that belong to no accepted minion.
 //!
-//! What grows with the fleet is read in pages, so that no single answer has to beat the client's
-//! deadline.
+//! Job lists and returns grow with the fleet. They are fetched in pages, so that each response
+//! arrives within the client's deadline.
 
 use super::tally::Tally;
 use super::{CliError, EXIT_MISSING, Session, duration};
@@ -16,48 +16,56 @@ use saltern_wire::key::KeyState;
 use saltern_wire::target::{Budget, Target, TargetError};
 use saltern_wire::{JobId, LogicalTime, MinionId, Ordinal};
 
-/// Most jobs that a master gives in one page.
+/// The maximum number of jobs that a master returns in one page.
 const PAGE_MAX: usize = 1000;
 
-/// Which jobs are listed.
+/// Options that select which jobs are listed.
 #[derive(Debug, Clone, Default, clap::Args)]
 pub struct JobFilter {
-    /// Only jobs older than this one: the next page
+    /// List only jobs older than this job; use it to get the next page
     #[arg(long, value_name = "JID")]
     pub before: Option<JobId>,
-    /// Only jobs for a minion whose id matches
+    /// List only jobs that target a minion whose id matches this glob
     #[arg(long, value_name = "GLOB")]
     pub minion: Option<String>,
-    /// Only jobs whose function matches
+    /// List only jobs whose function matches this glob
     #[arg(long, value_name = "GLOB")]
     pub function: Option<String>,
-    /// Only jobs of this user or token
+    /// List only jobs submitted by this user or token
     #[arg(long, value_name = "NAME")]
     pub user: Option<String>,
-    /// Only jobs since then: 12h (ago), 2026-11-23 or '2026-11-23 18:00' in UTC, or with an offset
+    /// List only jobs since this time: 12h (ago), 2026-11-23 or '2026-11-23 18:00'; UTC unless an
+    /// offset is given
     #[arg(long, value_name = "TIME", value_parser = time)]
     pub since: Option<LogicalTime>,
-    /// Only jobs until then, written likewise
+    /// List only jobs until this time, in the same formats as --since
     #[arg(long, value_name = "TIME", value_parser = time)]
     pub until: Option<LogicalTime>,
 }
 
-/// Reads a moment: a span before now, ISO 8601, or as Salt prints `StartTime`. Without an offset it
-/// is UTC, as jids are.
+/// Parses a point in time from the command line.
+///
+/// Accepts a duration before now (`12h`), an ISO 8601 date or time, or the format in which Salt
+/// prints `StartTime` (`2026, Nov 23 18:00`). A time without an offset is in UTC, as job ids are.
+///
+/// Fails with a message for the user if `text` has none of these forms or is before 1970.
 pub fn time(text: &str) -> Result<LogicalTime, String> {
     if let Ok(span) = duration::parse(text) {
-        let ago = cast::millis(span).saturating_mul(1000);
+        let ago_micros = cast::millis(span).saturating_mul(1000);
         return Ok(LogicalTime::from_unix_micros(
-            SystemClock::new().wall_unix_micros().saturating_sub(ago),
+            SystemClock::new().wall_unix_micros().saturating_sub(ago_micros),
         ));
     }
 
-    let salts = || {
+    let in_salt_format = || {
         ["%Y, %b %d %H:%M:%S%.f", "%Y, %b %d %H:%M", "%Y, %b %d"]
             .iter()
             .find_map(|form| DateTime::strptime(form, text).ok())
     };
-    let in_utc = || jiff::tz::Offset::UTC.to_timestamp(text.parse().ok().or_else(salts)?).ok();
+    let in_utc =
+        || jiff::tz::Offset::UTC.to_timestamp(text.parse().ok().or_else(in_salt_format)?).ok();
+
+    // A timestamp with an explicit offset is tried first, then the forms without one.
     let micros = text
         .parse::<jiff::Timestamp>()
         .ok()
@@ -68,10 +76,15 @@ pub fn time(text: &str) -> Result<LogicalTime, String> {
     })
 }
 
-/// The newest `count` jobs that pass `filter`, which the master applies, and are `wanted`.
+/// Fetches up to `count` jobs, newest first, that pass both `filter` and `predicate`.
+///
+/// The master applies `filter`, and this function applies `predicate` to each page. The `next`
+/// field of the result is the cursor for older jobs.
+///
+/// Fails if a request fails.
 pub async fn jobs(
     filter: &JobFilter,
-    wanted: impl Fn(&JobSummary) -> bool,
+    predicate: impl Fn(&JobSummary) -> bool,
     count: usize,
     session: &mut Session,
 ) -> Result<JobPage, CliError> {
@@ -87,13 +100,15 @@ pub async fn jobs(
             ("until", filter.until.map(|time| time.unix_micros().to_string())),
         ];
 
-        let given: Vec<_> = parameters
+        let present: Vec<_> = parameters
             .iter()
             .filter_map(|(name, value)| Some((*name, value.as_deref()?)))
             .collect();
-        let answer = session.client.get("/v1/jobs", &query(&given)).await?;
-        let page: JobPage = session.fresh(answer)?;
-        found.jobs.extend(page.jobs.into_iter().filter(&wanted));
+
+        let response = session.client.get("/v1/jobs", &query(&present)).await?;
+        let page: JobPage = session.fresh(response)?;
+
+        found.jobs.extend(page.jobs.into_iter().filter(&predicate));
         found.next = page.next;
         if page.next.is_none() {
             break;
@@ -103,7 +118,9 @@ pub async fn jobs(
     Ok(found)
 }
 
-/// A job with all of its returns.
+/// Fetches a job with all of its returns, page by page.
+///
+/// Fails if the job is unknown or a request fails.
 pub async fn job(jid: JobId, session: &mut Session) -> Result<JobView, CliError> {
     let mut view = job_page(jid, Ordinal(0), session).await?;
     while let Some(after) = view.next {
@@ -112,23 +129,30 @@ pub async fn job(jid: JobId, session: &mut Session) -> Result<JobView, CliError>
         view.next = page.next;
     }
 
+    // The first page may list a minion as missing whose return arrived in a later page.
     view.missing.retain(|missing| !view.returns.contains_key(&missing.minion));
     view.summary.returned = cast::saturating::<u32>(view.returns.len());
     Ok(view)
 }
 
-/// A job without its returns.
+/// Fetches a job's summary and its missing minions, without any returns.
+///
+/// Fails if the job is unknown or the request fails.
 pub async fn outline(jid: JobId, session: &mut Session) -> Result<JobView, CliError> {
     job_page(jid, Ordinal(u32::MAX), session).await
 }
 
+/// Fetches one page of a job, with the returns that follow the minion ordinal `after`.
 async fn job_page(jid: JobId, after: Ordinal, session: &mut Session) -> Result<JobView, CliError> {
-    let answer =
+    let response =
         session.client.get(&format!("/v1/jobs/{jid}"), &format!("after={}", after.0)).await?;
-    session.fresh(answer)
+    session.fresh(response)
 }
 
-/// Takes into `tally` what no event has told it; the minions whose returns are new.
+/// Fetches the job from a master and adds to `tally` the results that the event stream did not
+/// deliver. Returns the minions whose returns are new.
+///
+/// Fails if the job cannot be fetched.
 pub async fn catch_up(tally: &mut Tally, session: &mut Session) -> Result<Vec<MinionId>, CliError> {
     let mut view = outline(tally.jid, session).await?;
     if view.summary.returned as usize > tally.returns().len() {
@@ -137,31 +161,43 @@ pub async fn catch_up(tally: &mut Tally, session: &mut Session) -> Result<Vec<Mi
     Ok(tally.handle_view(view))
 }
 
-/// The ids that `target` lists and that no accepted minion has.
+/// Returns the minion ids that `target` lists explicitly but that have no accepted key, each with
+/// the reason.
+///
+/// Fails with `Usage` if the target is invalid, and also fails if the keys cannot be fetched.
 pub async fn unmatched(target: &Target, session: &mut Session) -> Result<Vec<Missing>, CliError> {
-    let unmatched =
+    let unmatched_ids =
         |is_accepted: &dyn Fn(&MinionId) -> bool| -> Result<Vec<MinionId>, TargetError> {
             let mut budget = Budget::full();
             Ok(target.job_matcher(&mut budget)?.unmatched(is_accepted, &mut budget)?)
         };
     let invalid = |error: TargetError| CliError::Usage(error.to_string());
 
-    if unmatched(&|_| false).map_err(invalid)?.is_empty() {
+    // If no id is unmatched even with no key accepted, the target lists no ids. The request for the
+    // keys is then unnecessary.
+    if unmatched_ids(&|_| false).map_err(invalid)?.is_empty() {
         return Ok(Vec::new());
     }
 
-    let answer = session.client.get("/v1/keys", "").await?;
-    let keys: Vec<KeyView> = session.fresh(answer)?;
+    let response = session.client.get("/v1/keys", "").await?;
+    let keys: Vec<KeyView> = session.fresh(response)?;
+
     let state = |id: &MinionId| {
         keys.iter()
             .find(|key| key.minion == *id && key.state != KeyState::Denied)
             .map(|key| key.state)
     };
-    let ids = unmatched(&|id| state(id) == Some(KeyState::Accepted)).map_err(invalid)?;
+    let ids = unmatched_ids(&|id| state(id) == Some(KeyState::Accepted)).map_err(invalid)?;
     Ok(ids.iter().map(|id| Missing::unmatched(id.clone(), state(id))).collect())
 }
 
-/// Names such ids on standard error; the exit code of a command that went well otherwise.
+/// Prints an error to standard error for each id in `unmatched`, which a target listed but no
+/// accepted minion has.
+///
+/// Returns the exit code for a command that otherwise succeeded: 0 if `unmatched` is empty, else
+/// `EXIT_MISSING`.
+///
+/// Fails if standard error cannot be written.
 pub fn report_unmatched(unmatched: &[Missing], session: &mut Session) -> Result<u8, CliError> {
     for Missing { minion, reason, .. } in unmatched {
         session.screen.error(&format!("{minion} was named and is left out: {reason}"))?;
@@ -169,10 +205,12 @@ pub fn report_unmatched(unmatched: &[Missing], session: &mut Session) -> Result<
     Ok(if unmatched.is_empty() { 0 } else { EXIT_MISSING })
 }
 
-/// Names the job when following it failed: an operator who only read the error would run it a
-/// second time.
+/// Prints a note that job `jid` was submitted and can be looked up with `command`.
+///
+/// Call this when following a job has failed. An operator who saw only the error would run the job
+/// a second time.
 pub fn name_job(jid: JobId, command: &str, session: &mut Session) {
-    // The error that follows says it if the terminal is gone.
+    // A write error is ignored, because printing the caller's error will run into it too.
     let _ = session.screen.note(&format!(
         "The job {jid} was submitted and goes on. Do not repeat it; look it up: {command} {jid}"
     ));

@@ -139,6 +139,7 @@ mod tests {
             !text.lines().any(|line| line.starts_with('\'')),
             "a line would be taken for a command"
         );
+
         for salt_command in SaltCommand::ALL {
             let text = page(salt_command.command()).expect("rendered");
             let name = salt_command.name().replace('-', "\\-");

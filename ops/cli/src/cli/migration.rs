@@ -1,5 +1,7 @@
-//! `saltern assess` and `saltern state test`. They ask no master: `saltern-minion`, which has the
-//! state engine, does the work.
+//! `saltern assess` and `saltern state test`: commands that examine a state tree on this machine.
+//!
+//! Neither contacts a master. Both run `saltern-minion`, which contains the state engine, as a
+//! child process and format its JSON output.
 
 use super::{CliError, EXIT_INTERNAL, EXIT_NO_MATCH};
 use crate::output::style::{BAD, HEAD, TEXT, WARN, clean, paint};
@@ -13,7 +15,7 @@ use std::path::PathBuf;
 use std::process::Stdio;
 use tokio::process::Command;
 
-/// What `assess` takes.
+/// The arguments of `saltern assess`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -27,23 +29,24 @@ pub struct AssessArguments {
     file_root: Vec<PathBuf>,
     #[command(flatten)]
     site: Site,
-    /// The minions to render for: what Salt's `grains.items --static --out=json` prints [default:
-    /// this machine]
+    /// A file with the grains of the minions to render for, as printed by Salt's
+    /// `grains.items --static --out=json` [default: this machine]
     #[arg(long, value_name = "FILE")]
     grains: Option<PathBuf>,
-    /// The environment that the directories are, where the top file has others than base
+    /// The environment that the directories belong to, if the top file has environments other than
+    /// base
     #[arg(long, value_name = "NAME")]
     saltenv: Option<String>,
-    /// Have stock Salt render each SLS too. Runs the tree's Python, and the commands in its
-    /// templates, on this machine
+    /// Also render each SLS with stock Salt and compare. This runs the tree's Python code, and the
+    /// commands in its templates, on this machine
     #[arg(long)]
     against_salt: bool,
 }
 
-/// Verbs over a state tree on this machine.
+/// The subcommands of `saltern state`, which work on a state tree on this machine.
 #[derive(Debug, clap::Subcommand)]
 pub enum StateCommand {
-    /// Run the tests that stand beside states, as NAME.test.yaml
+    /// Run the state tests, which are NAME.test.yaml files next to the SLS files
     #[command(after_help = "\
 States are applied on a throwaway copy of this machine's files, which needs root.
 
@@ -53,38 +56,43 @@ Examples:
 
 Exit codes: 0 nothing failed, 1 something failed, 2 there is no test")]
     Test {
-        /// The SLS whose tests are to run [default: all]
+        /// The SLS names whose tests to run [default: all]
         sls: Vec<String>,
         /// A directory of the state tree; may be repeated
         #[arg(long, value_name = "DIR", default_value = ".")]
         file_root: Vec<PathBuf>,
         #[command(flatten)]
         site: Site,
-        /// Apply and check nothing
+        /// Only render the states; do not apply or check them
         #[arg(long)]
         render_only: bool,
-        /// Apply to this machine itself: for a container or a VM that is thrown away
+        /// Apply the states directly to this machine; use this only in a disposable container or VM
         #[arg(long, conflicts_with = "render_only")]
         here: bool,
-        /// Write the results to this file too, as JUnit XML
+        /// Also write the results to this file, as JUnit XML
         #[arg(long, value_name = "FILE")]
         junit: Option<PathBuf>,
     },
 }
 
-/// What a tree is rendered with.
+/// Options that give the pillar and the minion configuration for rendering a state tree.
 #[derive(Debug, clap::Args)]
 pub struct Site {
     /// A directory of the pillar tree; may be repeated
     #[arg(long, value_name = "DIR")]
     pillar_root: Vec<PathBuf>,
-    /// A minion's configuration, for salt_python, nodegroups and the like [default: that of this
-    /// machine]
+    /// A minion configuration file, for settings such as salt_python and nodegroups [default: this
+    /// machine's]
     #[arg(long, value_name = "FILE")]
     minion_config: Option<PathBuf>,
 }
 
-/// Carries out `assess`.
+/// Runs `saltern assess`, which reports whether a Salt state tree is ready for Saltern.
+///
+/// Returns the exit code: 0 if the tree is ready, 1 if not, and `EXIT_NO_MATCH` if it has no SLS.
+/// If `saltern-minion` exits with an error, returns that exit code.
+///
+/// Fails if a directory is unreadable, `saltern-minion` cannot be run, or output cannot be written.
 pub async fn assess(arguments: AssessArguments, screen: &mut Screen) -> Result<u8, CliError> {
     let task = if arguments.against_salt { "assess-against-salt" } else { "assess" };
     let mut command = arguments.site.command(task, &arguments.file_root)?;
@@ -94,6 +102,7 @@ pub async fn assess(arguments: AssessArguments, screen: &mut Screen) -> Result<u
         Ok(assessment) => assessment,
         Err(code) => return Ok(code),
     };
+
     if assessment.sls == 0 {
         screen.error("the tree has no SLS: name the directories that file_roots names")?;
         return Ok(EXIT_NO_MATCH);
@@ -106,7 +115,13 @@ pub async fn assess(arguments: AssessArguments, screen: &mut Screen) -> Result<u
     Ok((!assessment.ready).into())
 }
 
-/// Carries out a verb of `state`.
+/// Runs `saltern state test`, which runs the tests in a state tree and prints their results.
+///
+/// Returns the exit code: 0 if no test failed, 1 if any did, and `EXIT_NO_MATCH` if there are no
+/// tests. If `saltern-minion` exits with an error, returns that exit code.
+///
+/// Fails if a directory is unreadable, `saltern-minion` cannot be run, or the output or the JUnit
+/// file cannot be written.
 pub async fn state(command: StateCommand, screen: &mut Screen) -> Result<u8, CliError> {
     let StateCommand::Test { sls, file_root, site, render_only, here, junit } = command;
     let task = match (render_only, here) {
@@ -114,6 +129,8 @@ pub async fn state(command: StateCommand, screen: &mut Screen) -> Result<u8, Cli
         (false, true) => "test-here",
         (false, false) => "test-throwaway",
     };
+
+    // `saltern-minion` runs the tests. If it fails, it has already printed the reason.
     let mut command = site.command(task, &file_root)?;
     command.arg("--").args(sls);
     let cases = match answer(command).await? {
@@ -130,14 +147,15 @@ pub async fn state(command: StateCommand, screen: &mut Screen) -> Result<u8, Cli
 
     screen.show(&cases)?;
     if let Some(path) = junit {
-        let named = |error| std::io::Error::other(format!("{}: {error}", path.display()));
-        std::fs::write(&path, cases.junit()).map_err(named)?;
+        let with_path = |error| std::io::Error::other(format!("{}: {error}", path.display()));
+        std::fs::write(&path, cases.junit()).map_err(with_path)?;
     }
 
     Ok((count(&cases.0, Some(false)) > 0).into())
 }
 
-/// The minion's program: beside this one, or wherever the shell would find it.
+/// Returns the path of `saltern-minion` if it is in the same directory as this executable.
+/// Otherwise returns the bare name, to be looked up in `PATH`.
 pub fn minion_program() -> PathBuf {
     let name = PathBuf::from("saltern-minion");
     let beside = std::env::current_exe().ok().and_then(|exe| Some(exe.parent()?.join(&name)));
@@ -145,6 +163,10 @@ pub fn minion_program() -> PathBuf {
 }
 
 impl Site {
+    /// Builds the command `saltern-minion tree TASK` for the state tree in the `file_root`
+    /// directories.
+    ///
+    /// Fails with `Input` if a state or pillar directory cannot be read.
     fn command(&self, task: &str, file_root: &[PathBuf]) -> Result<Command, CliError> {
         let mut command = Command::new(minion_program());
         command.args(["tree", task]).stdin(Stdio::null()).stdout(Stdio::piped());
@@ -166,7 +188,12 @@ impl Site {
     }
 }
 
-/// What the minion's program prints, or its exit code: then it has said on stderr what is wrong.
+/// Runs `command`, an invocation of `saltern-minion`, and parses its standard output as JSON.
+///
+/// Returns `Ok(Err(exit_code))` if the program exits with an error. It has then already printed the
+/// reason to standard error.
+///
+/// Fails with `Input` if the program cannot be started or its output cannot be parsed.
 async fn answer<T: DeserializeOwned>(mut command: Command) -> Result<Result<T, u8>, CliError> {
     let unusable = |error: &dyn std::error::Error| CliError::Input {
         path: minion_program(),
@@ -177,11 +204,8 @@ async fn answer<T: DeserializeOwned>(mut command: Command) -> Result<Result<T, u
         .await
         .map_err(|error| unusable(&error))?;
     if !output.status.success() {
-        return Ok(Err(output
-            .status
-            .code()
-            .and_then(|code| u8::try_from(code).ok())
-            .unwrap_or(EXIT_INTERNAL)));
+        let code = output.status.code().and_then(|code| u8::try_from(code).ok());
+        return Ok(Err(code.unwrap_or(EXIT_INTERNAL)));
     }
 
     serde_json::from_slice(&output.stdout).map(Ok).map_err(|error| unusable(&error))
@@ -193,48 +217,48 @@ impl Page for Assessment {
     }
 
     fn nested(&self) -> String {
-        let whom = if let [id] = &self.minions[..] {
+        let minions = if let [id] = &self.minions[..] {
             clean(id)
         } else {
             format!("{} minions", self.minions.len())
         };
 
+        // List each built-in function that the tree uses, with the first location that uses it.
         let mut text =
-            format!("{} SLS, rendered for {whom}\n\n{}\n", self.sls, paint(HEAD, "Built in"));
-        for (function, places) in &self.native {
-            let more = if places.len() > 1 {
-                format!(" and {} more", places.len() - 1)
+            format!("{} SLS, rendered for {minions}\n\n{}\n", self.sls, paint(HEAD, "Built in"));
+        for (function, locations) in &self.native {
+            let more = if locations.len() > 1 {
+                format!(" and {} more", locations.len() - 1)
             } else {
                 String::new()
             };
             text += &format!(
                 "  {function:<26} {}{more}\n",
-                clean(places.first().map_or("", String::as_str))
+                clean(locations.first().map_or("", String::as_str))
             );
         }
 
-        // The gravest stand next to the verdict.
+        // Print the findings grouped by kind. The most serious come last, next to the verdict.
         for findings in self.findings.chunk_by(|a, b| a.kind == b.kind).rev() {
             text += &format!("\n{}\n", paint(HEAD, heading(findings[0].kind)));
-            text.extend(findings.iter().map(|found| {
-                clean(&format!("  {}:{}: {}", found.file, found.line, found.message)) + "\n"
+            text.extend(findings.iter().map(|finding| {
+                clean(&format!("  {}:{}: {}", finding.file, finding.line, finding.message)) + "\n"
             }));
         }
 
-        text.extend(
-            self.same_as_salt
-                .map(|same| format!("\nStock Salt gives the same data in {same} renderings.\n")),
-        );
+        if let Some(same) = self.same_as_salt {
+            text += &format!("\nStock Salt gives the same data in {same} renderings.\n");
+        }
         format!("{text}\n{}\n", paint(if self.ready { TEXT } else { BAD }, &self.verdict))
     }
 
     fn table(&self) -> Table {
         let mut table = Table::new(&["KIND", "PLACE", "WHAT"]);
-        for found in &self.findings {
+        for finding in &self.findings {
             table.row([
-                heading(found.kind).into(),
-                format!("{}:{}", found.file, found.line),
-                found.message.clone(),
+                heading(finding.kind).into(),
+                format!("{}:{}", finding.file, finding.line),
+                finding.message.clone(),
             ]);
         }
         table
@@ -253,9 +277,11 @@ fn heading(kind: FindingKind) -> &'static str {
     }
 }
 
-/// Results of tests, file by file.
+/// The results of state tests, with the cases of each test file next to each other.
 struct Cases(Vec<TestCase>);
 
+/// Counts the cases with the given result: `Some(true)` is passed, `Some(false)` is failed and
+/// `None` is skipped.
 fn count(cases: &[TestCase], result: Option<bool>) -> usize {
     cases.iter().filter(|case| case.result == result).count()
 }
@@ -265,13 +291,15 @@ fn word(case: &TestCase) -> &'static str {
 }
 
 impl Cases {
+    /// Renders the results as JUnit XML, with one test suite for each test file.
     fn junit(&self) -> String {
-        let xml = |text: &str| {
+        let escape = |text: &str| {
             text.lines().map(|line| escape_xml(&clean(line))).collect::<Vec<_>>().join("&#10;")
         };
+
         let mut text = String::from("<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<testsuites>\n");
         for cases in self.0.chunk_by(|a, b| a.file == b.file) {
-            let file = xml(&cases[0].file);
+            let file = escape(&cases[0].file);
             let tests = cases.len();
             let failures = count(cases, Some(false));
             let skipped = count(cases, None);
@@ -283,12 +311,12 @@ impl Cases {
             for case in cases {
                 let body = match case.result {
                     Some(true) => String::new(),
-                    Some(false) => format!("<failure message=\"{}\"/>", xml(&case.comment)),
-                    None => format!("<skipped message=\"{}\"/>", xml(&case.comment)),
+                    Some(false) => format!("<failure message=\"{}\"/>", escape(&case.comment)),
+                    None => format!("<skipped message=\"{}\"/>", escape(&case.comment)),
                 };
                 text += &format!(
                     "    <testcase classname=\"{file}\" name=\"{}\">{body}</testcase>\n",
-                    xml(&case.name)
+                    escape(&case.name)
                 );
             }
 
@@ -320,12 +348,12 @@ impl Page for Cases {
                     clean(&case.name)
                 );
 
-                text.extend(
-                    case.comment
-                        .lines()
-                        .filter(|_| case.result.is_some())
-                        .map(|line| format!("{:12}{}\n", "", clean(line))),
-                );
+                // Skipped cases are listed without their comment.
+                if case.result.is_some() {
+                    for line in case.comment.lines() {
+                        text += &format!("{:12}{}\n", "", clean(line));
+                    }
+                }
             }
         }
 

@@ -1,4 +1,4 @@
-//! `saltern mine get`.
+//! `saltern mine get`: shows the values that minions have published to the mine.
 
 use super::target::{TargetOptions, kind_name};
 use super::{CliError, EXIT_NO_MATCH, Session, lookup};
@@ -8,13 +8,14 @@ use saltern_client::query;
 use saltern_wire::mine::MineEntry;
 use saltern_wire::{Map, Value};
 
-/// Verbs over the mine.
+/// The subcommands of `saltern mine`.
 #[derive(Debug, clap::Subcommand)]
 pub enum MineCommand {
     /// Read the newest value that minions published for a function
     #[command(after_help = "Example:\n  saltern mine get -G roles:web network.ip_addrs -o json")]
     Get {
-        /// Whose: a glob over minion ids, or as -E -L -G -C say
+        /// The minions: a glob over minion ids, or the kind of expression that -E, -L, -G or -C
+        /// selects
         #[arg(value_name = "TARGET")]
         expression: String,
         /// The mine function or alias
@@ -24,15 +25,21 @@ pub enum MineCommand {
     },
 }
 
-/// Carries out a verb.
+/// Runs `saltern mine get` and prints the value of each matching minion.
+///
+/// Returns the exit code: `EXIT_NO_MATCH` if no value was found, `EXIT_MISSING` if the target lists
+/// an id that is not an accepted minion, and otherwise 0.
+///
+/// Fails if the target is invalid, a request fails, or output cannot be written.
 pub async fn run(command: MineCommand, session: &mut Session) -> Result<u8, CliError> {
     let MineCommand::Get { expression, function, target } = command;
     let target = target.target(expression)?;
     let kind = kind_name(target.kind);
     let parameters =
         query(&[("kind", &kind), ("target", &target.expression), ("function", &function)]);
-    let answer = session.client.get("/v1/mine", &parameters).await?;
-    let entries: Vec<MineEntry> = session.fresh(answer)?;
+    let response = session.client.get("/v1/mine", &parameters).await?;
+    let entries: Vec<MineEntry> = session.fresh(response)?;
+
     let found = !entries.is_empty();
     session.screen.show(&Entries(entries))?;
     if !found {
@@ -45,11 +52,11 @@ pub async fn run(command: MineCommand, session: &mut Session) -> Result<u8, CliE
     Ok(if found { code } else { EXIT_NO_MATCH })
 }
 
-/// Values by minion.
+/// The mine values to print, one for each minion.
 struct Entries(Vec<MineEntry>);
 
 impl Page for Entries {
-    /// `{minion: value}`, as `mine.get` returns it on a minion.
+    /// Returns `{minion: value}`, the same shape that `mine.get` returns on a minion.
     fn document(&self) -> Value {
         self.0
             .iter()

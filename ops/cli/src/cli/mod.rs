@@ -1,17 +1,19 @@
-//! The command line: global options, the nouns, and how every command ends.
+//! The definition of the `saltern` command line, the dispatch to its subcommands, and its exit
+//! codes.
 //!
 //! ```text
 //!   saltern [global options] NOUN VERB …
-//!     key · run · job · files · mine · minion · cluster · snapshot · drill · config · event · token · audit · top · doctor · debug · demo
-//!     completion · man · plan · apply · drift · deploy · enrolment
+//!     key · run · job · files · mine · minion · cluster · snapshot · drill · config · event
+//!     token · audit · top · doctor · debug · demo · completion · man · plan · apply · drift
+//!     deploy · enrolment
 //! ```
 //!
-//! A noun's file holds its arguments and its verbs; each verb asks through [`Session::client`] and
-//! shows through [`Session::screen`]. What is parsed, decided or laid out is in functions without
-//! I/O beside it.
+//! Each noun has a file with its arguments and verbs. A verb sends requests through
+//! [`Session::client`] and prints through [`Session::screen`]. Parsing, decisions and formatting
+//! are in separate functions without I/O.
 //!
-//! **Invariant.** The exit code comes from [`CliError::exit_code`] or from the verb, never from
-//! clap (whose 2 would mean "nothing matched").
+//! The exit code comes from the verb or from [`CliError::exit_code`]. It never comes from clap,
+//! whose code 2 for usage errors would mean "nothing matched".
 
 mod audit;
 pub(crate) mod batch;
@@ -59,25 +61,25 @@ use saltern_wire::io::Entropy;
 use std::io;
 use std::sync::Arc;
 
-/// The command line was wrong.
+/// The exit code for an invalid command line.
 pub const EXIT_USAGE: u8 = 64;
-/// Nothing matched.
+/// The exit code when a target or selection matched nothing.
 pub const EXIT_NO_MATCH: u8 = 2;
-/// Some targeted minions did not return.
+/// The exit code when some targeted minions did not return.
 pub const EXIT_MISSING: u8 = 3;
-/// A file is not what it should be.
+/// The exit code for invalid or corrupted data, such as a damaged backup archive.
 pub const EXIT_DATA: u8 = 65;
-/// A file cannot be read.
+/// The exit code when an input file cannot be read.
 pub const EXIT_INPUT: u8 = 66;
-/// No master is reachable.
+/// The exit code when no master is reachable.
 pub const EXIT_UNREACHABLE: u8 = 69;
-/// The caller may not.
+/// The exit code when the caller lacks permission.
 pub const EXIT_DENIED: u8 = 77;
-/// The answer could not be written.
+/// The exit code when the output cannot be written.
 pub const EXIT_OUTPUT: u8 = 74;
-/// A fault that is not the caller's.
+/// The exit code for an internal error that the caller did not cause.
 pub const EXIT_INTERNAL: u8 = 70;
-/// Stdout was closed by its reader; what a shell shows for SIGPIPE.
+/// The exit code when the reader of stdout has closed it. It equals a shell's code for SIGPIPE.
 pub const EXIT_PIPE: u8 = 141;
 
 const EXIT_CODES: &str =
@@ -102,7 +104,14 @@ Examples:
 
 /// Run commands on many machines through any of several masters.
 #[derive(Debug, Parser)]
-#[command(name = "saltern", version, about, propagate_version = true, after_help = EXIT_CODES, max_term_width = 110)]
+#[command(
+    name = "saltern",
+    version,
+    about,
+    propagate_version = true,
+    after_help = EXIT_CODES,
+    max_term_width = 110
+)]
 pub struct Cli {
     #[command(flatten)]
     global: Global,
@@ -114,12 +123,12 @@ pub struct Cli {
 enum Command {
     #[command(flatten)]
     Asks(Asking),
-    /// Back everything up that the cluster knows, and look at backups
+    /// Back up the cluster's data, and inspect backups
     #[command(subcommand)]
     Snapshot(snapshot::SnapshotCommand),
-    /// Look at the cluster and at this machine, and say what to change
+    /// Check the cluster and this machine for problems, and suggest fixes
     Doctor(doctor::DoctorArguments),
-    /// Tell what would become of a Salt tree, without running it
+    /// Report how well a Salt state tree would work in Saltern, without applying it
     Assess(migration::AssessArguments),
     /// Test a state tree on this machine
     #[command(subcommand)]
@@ -130,56 +139,56 @@ enum Command {
     /// Inject faults, and measure how the cluster copes
     #[command(subcommand)]
     Drill(drill::DrillCommand),
-    /// Start a whole cluster on this machine and show what it survives
+    /// Start a cluster on this machine and demonstrate the failures that it survives
     Demo(crate::demo::DemoArguments),
     /// Print a completion script for a shell
     #[command(after_help = "Example:\n  saltern completion bash > /etc/bash_completion.d/saltern")]
     Completion {
-        /// Which shell
+        /// The shell to print the script for
         shell: clap_complete::Shell,
     },
-    /// Write JSON Schemas of what -o json and -o ndjson print
+    /// Write JSON Schemas for the output of -o json and -o ndjson
     #[command(after_help = "Example:\n  saltern schemas ./schema")]
     Schemas {
-        /// Where to; made if it is not there
+        /// The output directory, which is created if necessary
         #[arg(value_name = "DIR")]
         dir: std::path::PathBuf,
     },
-    /// Write manual pages of this program, and of Salt's names for it
+    /// Write the manual pages of this program and of its Salt-compatible commands
     #[command(after_help = "Example:\n  saltern man /usr/local/share/man/man1")]
     Man {
-        /// Where to; made if it is not there
+        /// The output directory, which is created if necessary
         #[arg(value_name = "DIR")]
         dir: std::path::PathBuf,
     },
 }
 
-/// Commands that ask a master.
+/// The subcommands that send requests to a master through one shared API session.
 #[derive(Debug, Subcommand)]
 enum Asking {
-    /// Decide which minions may work
+    /// List, accept, reject and delete minion keys
     #[command(subcommand)]
     Key(key::KeyCommand),
-    /// Let new minions in without an operator
+    /// Accept the keys of new minions automatically
     #[command(subcommand)]
     Enrolment(enrolment::EnrolmentCommand),
     /// Run a function on minions and print what they return
     Run(run::RunArguments),
     #[command(flatten)]
     Plan(plan::PlanCommand),
-    /// Look at jobs
+    /// Inspect, pause, resume and kill jobs
     #[command(subcommand)]
     Job(job::JobCommand),
-    /// Push states and pillar, and look at their revisions
+    /// Push states and pillar, and inspect their revisions
     #[command(subcommand)]
     Files(files::FilesCommand),
-    /// Read what minions publish for each other
+    /// Read the data that minions publish to the mine
     #[command(subcommand)]
     Mine(mine::MineCommand),
-    /// Look at minions
+    /// Inspect minions
     #[command(subcommand)]
     Minion(minion::MinionCommand),
-    /// Look after the masters
+    /// Inspect and manage the masters
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),
     /// Read and change replicated settings
@@ -187,54 +196,54 @@ enum Asking {
     Config(config::ConfigCommand),
     /// Watch masters and the slowest jobs on one screen
     Top(top::TopArguments),
-    /// Follow what happens
+    /// Follow the cluster's events
     #[command(subcommand)]
     Event(event::EventCommand),
-    /// Decide who may ask the masters for what
+    /// Manage API tokens and their permissions
     #[command(subcommand)]
     Token(token::TokenCommand),
     /// Show a minion's pillar, and where its values come from
     #[command(subcommand)]
     Pillar(pillar::PillarCommand),
-    /// Keep secrets for templates, and say which minions are given them
+    /// Store secrets for templates, and choose which minions receive them
     #[command(subcommand)]
     Secret(secret::SecretCommand),
-    /// Show who did what
+    /// Show or verify the audit log
     Audit(audit::AuditArguments),
 }
 
-/// Why a command did not do what was asked.
+/// The reason why a `saltern` command failed.
 #[derive(Debug, thiserror::Error)]
 pub enum CliError {
-    /// The command line asks for something that cannot be.
+    /// The command line is invalid. The field is the message for the operator.
     #[error("{0}")]
     Usage(String),
-    /// No answer, or a refusal.
+    /// An API request failed, because no master responded or a master returned an error.
     #[error(transparent)]
     Client(#[from] ClientError),
-    /// The terminal or pipe is gone or full.
+    /// The output cannot be written, for example because the pipe is closed or the disk is full.
     #[error("cannot write: {0}")]
     Output(#[from] io::Error),
-    /// A file cannot be read.
+    /// An input file cannot be read.
     #[error("{}: {cause}", path.display())]
     Input {
-        /// Which file.
+        /// The path of the file.
         path: std::path::PathBuf,
-        /// Why not.
+        /// The reason why the file cannot be read.
         cause: String,
     },
-    /// A file is no archive that can be trusted.
+    /// A file is not an intact, trustworthy backup archive.
     #[error("{}: {error}", path.display())]
     Archive {
-        /// Which file.
+        /// The path of the file.
         path: std::path::PathBuf,
-        /// What is wrong with it, and where.
+        /// The problem with the archive, and its location.
         error: saltern_wire::archive::ArchiveError,
     },
-    /// Ctrl-C or SIGTERM, in the middle of something: the code to end with.
+    /// A signal such as Ctrl-C interrupted the command. The field is the exit code.
     #[error("interrupted: nothing was kept")]
     Interrupted(u8),
-    /// The operator did not confirm.
+    /// The operator declined the confirmation prompt.
     #[error("nothing was changed")]
     Declined,
     /// The demo failed.
@@ -243,7 +252,7 @@ pub enum CliError {
 }
 
 impl CliError {
-    /// How the process ends.
+    /// Returns the exit code of the process for this error.
     pub fn exit_code(&self) -> u8 {
         match self {
             Self::Usage(_) => EXIT_USAGE,
@@ -260,7 +269,7 @@ impl CliError {
         }
     }
 
-    /// The kind of refusal, if a master refused.
+    /// Returns the API error code if this is an API error, and `None` for all other errors.
     pub(crate) fn refusal(&self) -> Option<ApiErrorCode> {
         match self {
             Self::Client(ClientError::Refused { failure: ApiError { code, .. } }) => Some(*code),
@@ -276,17 +285,19 @@ impl CliError {
     }
 }
 
-/// Carries out a command line and gives the process's exit code. `aliases` gives the command lines
-/// that this program has under other names, for the manual.
+/// Runs a parsed command line, prints any error and returns the exit code of the process. `aliases`
+/// returns the command definitions that this program has under Salt's names, for the manual pages.
 pub async fn main(cli: Cli, aliases: fn() -> Vec<clap::Command>, entropy: Arc<dyn Entropy>) -> u8 {
     let mut screen = Screen::standard(cli.global.output, cli.global.color);
     let advice = cli.global.advice_when_denied();
 
-    let end = if cli.global.request_id.is_some() && !cli.command.takes_request_id() {
+    // Reject global options that do not apply to the command, and otherwise run it.
+    let result = if cli.global.request_id.is_some() && !cli.command.takes_request_id() {
         let message = "--request-id repeats a write whose outcome was unknown, \
                        and this command sends no such write: leave it out";
         Err(CliError::Usage(message.into()))
     } else if let Command::Asks(command) = cli.command {
+        // These commands run in an API session, which holds the screen until they finish.
         match cli.global.client(entropy) {
             Ok(client) => {
                 let mut session = Session::new(client, screen);
@@ -294,12 +305,14 @@ pub async fn main(cli: Cli, aliases: fn() -> Vec<clap::Command>, entropy: Arc<dy
                     session.show_as_of();
                 }
 
-                let end = match cli.global.watch {
+                let result = match cli.global.watch {
                     None => command.run(&mut session).await,
-                    Some(every) => watching::run(command, every, asked_again, &mut session).await,
+                    Some(interval) => {
+                        watching::run(command, interval, asked_again, &mut session).await
+                    }
                 };
                 screen = session.into_screen();
-                end
+                result
             }
             Err(error) => Err(error),
         }
@@ -316,16 +329,17 @@ pub async fn main(cli: Cli, aliases: fn() -> Vec<clap::Command>, entropy: Arc<dy
     } else {
         match cli.global.watch {
             None => cli.command.run(&cli.global, &entropy, &mut screen).await,
-            Some(every) => {
-                watching::look(cli.command, every, &cli.global, &entropy, &mut screen).await
+            Some(interval) => {
+                watching::look(cli.command, interval, &cli.global, &entropy, &mut screen).await
             }
         }
     };
 
-    end.unwrap_or_else(|error| {
+    // Print the error, unless the reader of the output has just closed the pipe.
+    result.unwrap_or_else(|error| {
         let code = error.exit_code();
         if code != EXIT_PIPE {
-            // If stderr is gone as well, the exit code is all there is to say it with.
+            // If stderr cannot be written either, only the exit code reports the failure.
             let _ = screen.error(&error.to_string());
             if error.refusal() == Some(ApiErrorCode::Denied) {
                 let _ = screen.note(advice);
@@ -340,7 +354,7 @@ impl Command {
     fn takes_request_id(&self) -> bool {
         let Self::Asks(command) = self else { return false };
 
-        // Uploads carry no id: repeating one is harmless.
+        // Uploads have no request id, because repeating an upload is harmless.
         let is_upload = matches!(
             command,
             Asking::Files(files::FilesCommand::Push(_) | files::FilesCommand::Update)
@@ -357,7 +371,7 @@ impl Command {
         !is_upload && !is_read
     }
 
-    /// Carries out what needs no session, or one of its own.
+    /// Runs a command that needs no API session or opens its own, and returns the exit code.
     async fn run(
         self,
         global: &Global,
@@ -377,7 +391,7 @@ impl Command {
             Self::Debug(command) => debug::run(command, global, entropy, screen).await,
             Self::Snapshot(command) => snapshot::run(command, global, entropy, screen).await,
             Self::Drill(command) => drill::run(command, global, entropy, screen).await,
-            // `main` carries these out.
+            // `main` runs these commands itself.
             Self::Asks(_) | Self::Man { .. } => Ok(0),
         }
     }
@@ -406,25 +420,30 @@ impl Asking {
     }
 }
 
-/// The command line once more, for what is repeated.
+/// Parses the process's command line again, because `--watch` needs a fresh command for each
+/// repetition.
 fn again() -> Option<Command> {
     Cli::try_parse().ok().map(|cli| cli.command)
 }
 
+/// Parses the process's command line again for `--watch`. Returns `None` unless it is an API
+/// command.
 fn asked_again() -> Option<Asking> {
     let Command::Asks(command) = again()? else { return None };
     Some(command)
 }
 
+/// Prints the paths of `files`, which were written to `dir`, and returns exit code 0. If writing
+/// failed, returns that error with `dir` in its message.
 fn list_written(
     files: io::Result<Vec<std::path::PathBuf>>,
     dir: &std::path::Path,
     screen: &mut Screen,
 ) -> Result<u8, CliError> {
-    let named = |error: io::Error| {
+    let with_dir = |error: io::Error| {
         CliError::Output(io::Error::new(error.kind(), format!("{}: {error}", dir.display())))
     };
-    for path in files.map_err(named)? {
+    for path in files.map_err(with_dir)? {
         screen.data(&format!("{}\n", path.display()))?;
     }
     Ok(0)

@@ -1,5 +1,6 @@
-//! `saltern pillar show|explain`: a pillar as a master renders it. No job is made, so nothing of it
-//! is kept.
+//! `saltern pillar show|explain`: shows a minion's pillar as a master renders it.
+//!
+//! These commands create no job, so the pillar data is not stored anywhere.
 
 use super::{CliError, Session};
 use crate::output::table::Table;
@@ -9,48 +10,53 @@ use saltern_wire::pillar::{Origin, PillarView};
 use saltern_wire::{MinionId, Value};
 use serde_json::json;
 
-/// Verbs over pillar.
+/// The subcommands of `saltern pillar`.
 #[derive(Debug, clap::Subcommand)]
 pub enum PillarCommand {
     /// Show the pillar of a minion, or why it does not render; secrets are masked
     #[command(after_help = "Example:\n  saltern pillar show web-1 -o yaml")]
     Show(Whose),
-    /// Show which files and lines made a value; a later one wins
+    /// Show which files and lines contributed to a value; later ones override earlier ones
     #[command(after_help = "Example:\n  saltern pillar explain web-1 nginx:port")]
     Explain {
         #[command(flatten)]
         whose: Whose,
-        /// Which value; colons lead into nested ones
+        /// The key of the value; separate nested keys with colons
         key: String,
     },
 }
 
-/// Which pillar.
+/// Arguments that select a minion's pillar.
 #[derive(Debug, clap::Args)]
 pub struct Whose {
-    /// Whose pillar
+    /// The id of the minion
     minion: MinionId,
-    /// Only this environment
+    /// Render only this pillar environment
     #[arg(long, value_name = "NAME")]
     pillarenv: Option<String>,
 }
 
-/// Carries out a verb.
+/// Runs a `saltern pillar` subcommand and returns the exit code 0.
+///
+/// Fails if the request fails, for example because the pillar does not render, or if output cannot
+/// be written.
 pub async fn run(command: PillarCommand, session: &mut Session) -> Result<u8, CliError> {
     let (Whose { minion, pillarenv }, key) = match command {
         PillarCommand::Show(whose) => (whose, None),
         PillarCommand::Explain { whose, key } => (whose, Some(key)),
     };
+
     let parameters = [("key", &key), ("pillarenv", &pillarenv)];
-    let given: Vec<_> = parameters
+    let present: Vec<_> = parameters
         .into_iter()
         .filter_map(|(name, value)| Some((name, value.as_deref()?)))
         .collect();
-    let answer = session
+    let response = session
         .client
-        .get(&format!("/v1/minions/{}/pillar", segment(minion.as_str())), &query(&given))
+        .get(&format!("/v1/minions/{}/pillar", segment(minion.as_str())), &query(&present))
         .await?;
-    let view: PillarView = session.fresh(answer)?;
+    let view: PillarView = session.fresh(response)?;
+
     match key {
         Some(key) => session.screen.show(&Explained { key, view })?,
         None => session.screen.show(&Shown { minion, pillar: view.value })?,
@@ -59,6 +65,7 @@ pub async fn run(command: PillarCommand, session: &mut Session) -> Result<u8, Cl
     Ok(0)
 }
 
+/// The output of `pillar show`: a minion's whole pillar.
 struct Shown {
     minion: MinionId,
     pillar: Value,
@@ -82,6 +89,7 @@ impl Page for Shown {
     }
 }
 
+/// The output of `pillar explain`: one pillar value and the locations that contributed to it.
 struct Explained {
     key: String,
     view: PillarView,
@@ -93,12 +101,13 @@ impl Page for Explained {
     }
 
     fn nested(&self) -> String {
-        let line = |Origin { environment, location: place, via, value }: &Origin| match via
-            .join(", ")
-            .as_str()
-        {
-            "" => format!("{place} says {value}"),
-            via => format!("{place} says {value} ({environment}, from {via})"),
+        let line = |Origin { environment, location, via, value }: &Origin| {
+            let via = via.join(", ");
+            if via.is_empty() {
+                format!("{location} says {value}")
+            } else {
+                format!("{location} says {value} ({environment}, from {via})")
+            }
         };
 
         let made_by: Value = self.view.origins.iter().map(line).collect();
@@ -111,8 +120,8 @@ impl Page for Explained {
 
     fn table(&self) -> Table {
         let mut table = Table::new(&["PLACE", "ENVIRONMENT", "FROM", "VALUE"]);
-        for Origin { environment, location: place, via, value } in &self.view.origins {
-            table.row([place.clone(), environment.clone(), via.join(", "), value.to_string()]);
+        for Origin { environment, location, via, value } in &self.view.origins {
+            table.row([location.clone(), environment.clone(), via.join(", "), value.to_string()]);
         }
         table
     }

@@ -1,8 +1,8 @@
-//! `saltern plan`, `apply`, `drift` and `deploy`: each opens one job, waits for it, and shows its
-//! distinct changes.
+//! `saltern plan`, `apply`, `drift` and `deploy`. Each command submits one job, waits for it, and
+//! prints every distinct change once, with the minions that it affects.
 //!
-//! **Invariant.** They wait for as long as a minion is at work, and no longer than `--timeout` for
-//! minions that are away.
+//! The commands wait for as long as a connected minion is working on the job. They wait no longer
+//! than `--timeout` for minions that are offline.
 
 use super::duration::parse as parse_duration;
 use super::follow::{Follow, Happened, PATIENCE_S_MAX};
@@ -20,7 +20,7 @@ use saltern_wire::{JobId, Map};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// The verbs.
+/// The commands that plan or apply state changes.
 #[derive(Debug, clap::Subcommand)]
 pub enum PlanCommand {
     /// Show what applying states would change, on which minions, and why
@@ -28,28 +28,29 @@ pub enum PlanCommand {
         after_help = "Examples:\n  saltern plan '*'\n  saltern plan 'web*' nginx saltenv=dev"
     )]
     Plan(Selection),
-    /// Do what a plan said, and refuse what has moved since
+    /// Apply exactly the changes of a plan, and refuse those whose state has changed since
     #[command(
         after_help = "Examples:\n  saltern apply 20261123000630290107 web-1\n  saltern apply \
                             20261123000630290107 -b 10% --failhard"
     )]
     Apply(ApplyArguments),
-    /// Show what has changed on minions since it was applied; ends with 1 if anything has
+    /// Show what has changed on minions since states were last applied; exits with 1 if anything
+    /// has
     #[command(after_help = "Example:\n  saltern drift '*' -o table")]
     Drift(Selection),
-    /// Apply the current revision; minions that are away get the newest one when they return
+    /// Apply the current revision; offline minions get the newest revision when they reconnect
     #[command(after_help = "Example:\n  saltern deploy 'laptop-*' base,vpn")]
     Deploy(Selection),
 }
 
-/// Minions and states.
+/// Arguments that select the minions and the states for `plan`, `drift` and `deploy`.
 #[derive(Debug, clap::Args)]
 pub struct Selection {
-    /// For whom: a glob over minion ids, or as the target options say
+    /// The minions: a glob over minion ids, or the kind of expression that a target option selects
     #[arg(value_name = "TARGET")]
     expression: String,
-    /// SLS names (else those of the top file), and saltenv=, pillarenv=, pillar=, exclude=,
-    /// failhard=
+    /// SLS names (default: those in the top file), and the options saltenv=, pillarenv=, pillar=,
+    /// exclude= and failhard=
     #[arg(value_name = "SLS")]
     words: Vec<String>,
     #[command(flatten)]
@@ -58,24 +59,24 @@ pub struct Selection {
     target: TargetOptions,
 }
 
-/// What `apply` takes.
+/// The arguments of `saltern apply`.
 #[derive(Debug, clap::Args)]
 pub struct ApplyArguments {
     /// The id that `saltern plan` printed
     plan: PlanId,
-    /// Only these of the plan's minions
+    /// Apply the plan only to those of its minions that match this target
     #[arg(value_name = "TARGET", default_value = "*")]
     expression: String,
     /// Show the plan again, and apply nothing
     #[arg(long, conflicts_with = "expression")]
     show: bool,
-    /// Keep the job for minions that are away: 1h, 7d
+    /// Keep the job open this long for minions that are offline: 1h, 7d
     #[arg(long, value_name = "SPAN", value_parser = parse_duration)]
     queue: Option<Duration>,
-    /// Give it to so many minions at a time: a number, or a part of them such as 10%
+    /// Run on this many minions at a time: a number, or a percentage such as 10%
     #[arg(short, long, value_name = "N|N%")]
     batch: Option<BatchSize>,
-    /// End a batch at the first minion that fails or refuses
+    /// Stop the batch as soon as a minion fails or refuses the plan
     #[arg(long, requires = "batch")]
     failhard: bool,
     #[command(flatten)]
@@ -86,12 +87,23 @@ pub struct ApplyArguments {
 
 #[derive(Debug, Clone, Copy, clap::Args)]
 struct Waiting {
-    /// Stop waiting after so many seconds without a new return, unless a minion is at work
-    #[arg(short, long, value_name = "SECONDS", default_value_t = 15, value_parser = clap::value_parser!(u64).range(1..=PATIENCE_S_MAX))]
+    /// Stop waiting after this many seconds without a new return, unless a minion is still working
+    #[arg(
+        short,
+        long,
+        value_name = "SECONDS",
+        default_value_t = 15,
+        value_parser = clap::value_parser!(u64).range(1..=PATIENCE_S_MAX)
+    )]
     timeout: u64,
 }
 
-/// Carries out a verb.
+/// Runs `plan`, `apply`, `drift` or `deploy`: submits the job, waits for it and prints its changes.
+///
+/// Returns the exit code: 1 if a state failed or `drift` found drift, `EXIT_MISSING` if a minion
+/// did not return, and otherwise 0. A signal ends the wait with the signal's exit code.
+///
+/// Fails if the target is invalid, a request fails, or output cannot be written.
 pub async fn run(command: PlanCommand, session: &mut Session) -> Result<u8, CliError> {
     let (submit, waiting) = match &command {
         PlanCommand::Apply(apply) if apply.show => {
@@ -104,10 +116,11 @@ pub async fn run(command: PlanCommand, session: &mut Session) -> Result<u8, CliE
         PlanCommand::Deploy(selection) => (selection.submit(DEPLOY)?, selection.waiting),
     };
 
-    let answer = session.client.post("/v1/jobs", &submit).await?;
-    let submitted: Submitted = session.fresh(answer)?;
+    let response = session.client.post("/v1/jobs", &submit).await?;
+    let submitted: Submitted = session.fresh(response)?;
     let jid = submitted.jid;
-    let ended = match wait(Tally::new(submit.function, submitted), waiting, session).await {
+
+    let result = match wait(Tally::new(submit.function, submitted), waiting, session).await {
         Ok(()) => show(&command, PlanId { jid, within: None }, session).await,
         Err(CliError::Interrupted(code)) => {
             session.screen.note(&format!("\nThe job goes on: saltern job show {jid}"))?;
@@ -116,19 +129,24 @@ pub async fn run(command: PlanCommand, session: &mut Session) -> Result<u8, CliE
         Err(error) => Err(error),
     };
 
-    ended.inspect_err(|_| lookup::name_job(jid, "saltern job show", session))
+    result.inspect_err(|_| lookup::name_job(jid, "saltern job show", session))
 }
 
 impl Selection {
+    /// Builds the request that runs `function` on the selected minions. The SLS names are joined
+    /// into one comma-separated argument.
     fn submit(&self, function: &str) -> Result<Submit, CliError> {
-        let (mut words, names): (Vec<String>, Vec<String>) =
+        let (mut arguments, names): (Vec<String>, Vec<String>) =
             self.words.iter().cloned().partition(|word| word.contains('='));
-        words.extend((!names.is_empty()).then(|| names.join(",")));
-        Ok(submission(self.target.target(self.expression.clone())?, function, words))
+        if !names.is_empty() {
+            arguments.push(names.join(","));
+        }
+        Ok(submission(self.target.target(self.expression.clone())?, function, arguments))
     }
 }
 
 impl ApplyArguments {
+    /// Builds the request that applies the plan.
     fn submit(&self) -> Result<Submit, CliError> {
         Ok(Submit {
             ttl_ms: self.queue.map(cast::millis),
@@ -142,22 +160,24 @@ impl ApplyArguments {
     }
 }
 
-fn submission(target: Target, function: &str, words: Vec<String>) -> Submit {
-    let function = function.into();
-    let arguments = Vec::new();
-    let keywords = Map::new();
+/// Builds a job request with unparsed arguments, the default lifetime and no batching.
+fn submission(target: Target, function: &str, raw_arguments: Vec<String>) -> Submit {
     Submit {
         target,
-        function,
-        arguments,
-        keywords,
-        raw_arguments: words,
+        function: function.into(),
+        arguments: Vec::new(),
+        keywords: Map::new(),
+        raw_arguments,
         ttl_ms: None,
         batch: None,
         subset: None,
     }
 }
 
+/// Waits until the job is done, or until the timeout passes while no connected minion is working on
+/// it.
+///
+/// Fails with `Interrupted` if a signal arrives.
 async fn wait(mut tally: Tally, waiting: Waiting, session: &mut Session) -> Result<(), CliError> {
     let mut follow = Follow::new(tally.jid, Duration::from_secs(waiting.timeout));
     follow.show_progress();
@@ -173,83 +193,108 @@ async fn wait(mut tally: Tally, waiting: Waiting, session: &mut Session) -> Resu
     }
 }
 
-/// Whether a connected minion has the job, or is about to get it.
+/// Returns whether a connected minion is running the job or is about to receive it.
 async fn is_at_work(jid: JobId, session: &mut Session) -> Result<bool, CliError> {
     let view: JobView = session.client.get(&format!("/v1/jobs/{jid}"), "after=0").await?.value;
-    let is_to_come = |state| match state {
+    let return_is_expected = |state| match state {
         Progress::Held => view.summary.batch.is_none(),
-        state => matches!(state, Progress::Waiting | Progress::Accepted),
+        Progress::Waiting | Progress::Accepted => true,
+        Progress::Returned
+        | Progress::Failed
+        | Progress::Interrupted
+        | Progress::Expired
+        | Progress::Unreachable
+        | Progress::Cancelled
+        | Progress::Skipped
+        | Progress::Killed
+        | Progress::Superseded => false,
     };
-    let owing: BTreeSet<_> =
-        view.missing.iter().filter(|one| is_to_come(one.state)).map(|one| &one.minion).collect();
+    let pending: BTreeSet<_> = view
+        .missing
+        .iter()
+        .filter(|missing| return_is_expected(missing.state))
+        .map(|missing| &missing.minion)
+        .collect();
+
     let list: MinionList = session.client.get("/v1/minions", "").await?.value;
     Ok(list
         .minions
         .iter()
-        .any(|minion| minion.presence == Presence::Connected && owing.contains(&minion.id)))
+        .any(|minion| minion.presence == Presence::Connected && pending.contains(&minion.id)))
 }
 
+/// Fetches and prints the changes of a job, followed by a hint at the next command to run.
+///
+/// Returns the exit code: 1 if anything failed or `drift` found drift, `EXIT_MISSING` if a minion
+/// did not return, and otherwise 0.
 async fn show(command: &PlanCommand, id: PlanId, session: &mut Session) -> Result<u8, CliError> {
-    let answer = session.client.get(&format!("/v1/jobs/{id}/changes"), "").await?;
-    let mut all: Changes = session.fresh(answer)?;
+    let response = session.client.get(&format!("/v1/jobs/{id}/changes"), "").await?;
+    let mut report: Changes = session.fresh(response)?;
     let is_drift = matches!(command, PlanCommand::Drift(_));
     if is_drift {
-        keep_drift(&mut all);
+        keep_drift(&mut report);
     }
 
-    session.screen.show(&all)?;
-    match (command, all.plan) {
-        (_, Some(plan)) if !all.changes.is_empty() => {
+    session.screen.show(&report)?;
+
+    // Suggest the next command: apply the plan, or inspect the job.
+    match (command, report.plan) {
+        (_, Some(plan)) if !report.changes.is_empty() => {
             session.screen.note(&format!("To do exactly this: saltern apply {plan}"))?
         }
         (PlanCommand::Deploy(_), _)
-            if all
+            if report
                 .missing
                 .iter()
-                .any(|one| matches!(one.state, Progress::Waiting | Progress::Held)) =>
+                .any(|missing| matches!(missing.state, Progress::Waiting | Progress::Held)) =>
         {
             session.screen.note(&format!(
                 "Absent minions catch up when they return: saltern job show {}",
                 id.jid
             ))?;
         }
-        _ if all.changes.is_empty() && all.missing.is_empty() => {}
+        _ if report.changes.is_empty() && report.missing.is_empty() => {}
         _ => session
             .screen
             .note(&format!("Every state of every minion: saltern job show {}", id.jid))?,
     }
 
-    let failed = !all.errors.is_empty()
-        || all.changes.iter().any(|change| {
+    let failed = !report.errors.is_empty()
+        || report.changes.iter().any(|change| {
             (is_drift && change.state.is_drift()) || change.state.status.is_failure()
         });
-    Ok(match (failed, all.missing.is_empty()) {
+    Ok(match (failed, report.missing.is_empty()) {
         (true, _) => 1,
         (false, true) => 0,
         (false, false) => EXIT_MISSING,
     })
 }
 
-/// Leaves drift and the states that could not be looked at, unless all else only follows from them.
-/// A plan of which something is left out is not offered for applying.
-fn keep_drift(all: &mut Changes) {
-    if !all
+/// Reduces `report` to the drifted and the failed states, for `saltern drift`.
+///
+/// Does nothing if no change is intended or recurring, because all other changes then only follow
+/// from the drift or the failures. Otherwise also removes the plan id, so that a plan that is only
+/// partly shown is not offered for applying.
+fn keep_drift(report: &mut Changes) {
+    let has_other_changes = report
         .changes
         .iter()
-        .any(|change| matches!(change.state.cause, Some(Cause::Intended | Cause::Recurring)))
-    {
+        .any(|change| matches!(change.state.cause, Some(Cause::Intended | Cause::Recurring)));
+    if !has_other_changes {
         return;
     }
 
-    let others = all
+    let others = report
         .changes
         .extract_if(.., |change| !change.state.is_drift() && !change.state.status.is_failure());
     let mut others: BTreeSet<_> = others.flat_map(|change| change.minions).collect();
-    all.plan = None;
-    for minion in all.changes.iter().flat_map(|change| &change.minions) {
+    report.plan = None;
+
+    // A minion counts as unchanged if all of its changes were removed.
+    for minion in report.changes.iter().flat_map(|change| &change.minions) {
         others.remove(minion);
     }
 
-    all.unchanged.extend(others);
-    all.unchanged.sort();
+    report.unchanged.extend(others);
+    report.unchanged.sort();
 }

@@ -1,4 +1,7 @@
-//! How far the state runs of a job have come, as the minions tell their masters.
+//! Progress messages for a job that runs states.
+//!
+//! Minions report to their masters which state they are running. This module fetches these reports
+//! and prints the new ones.
 
 use super::{CliError, Session, lookup};
 use crate::output::style;
@@ -7,21 +10,26 @@ use saltern_wire::api::Missing;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Minions that one line names.
+/// The maximum number of minions named in one progress line.
 const NAMES_MAX: usize = 3;
 
-/// How long no return has to come before the masters are asked.
+/// The time without a new return after which the progress is fetched from a master.
 pub const EVERY: Duration = Duration::from_secs(2);
 
-/// Tells the operator, on standard error, of each state that minions have come to.
+/// A printer that reports on standard error each state that the minions of a job have reached.
 #[derive(Default)]
 pub struct RunProgress {
+    /// The lines of the previous poll, which are not printed again.
     shown: Vec<String>,
 }
 
 impl RunProgress {
-    /// Shows what is new. Gives whether a connected minion still runs the job, as far as a master
-    /// says.
+    /// Fetches the progress of job `jid` and prints the lines that are new since the last call.
+    ///
+    /// Returns whether a connected minion is still running the job, or `false` if the job cannot be
+    /// fetched.
+    ///
+    /// Fails if standard error cannot be written.
     pub async fn show(&mut self, jid: JobId, session: &mut Session) -> Result<bool, CliError> {
         let Ok(view) = lookup::outline(jid, session).await else { return Ok(false) };
         let lines = lines(view.missing);
@@ -33,20 +41,24 @@ impl RunProgress {
     }
 }
 
-/// One line for each state at which connected minions stand; none once no minion runs the job.
+/// Returns one line for each state that connected minions are running, with the names of these
+/// minions. The result is empty once no minion is running the job.
 fn lines(missing: Vec<Missing>) -> Vec<String> {
-    let mut places = BTreeMap::<String, Vec<String>>::new();
+    let mut minions_by_state = BTreeMap::<String, Vec<String>>::new();
     for Missing { minion, activity, .. } in missing {
-        if let Some(place) = &activity {
-            places.entry(style::clean(place).to_string()).or_default().push(minion.to_string());
+        if let Some(state) = &activity {
+            minions_by_state
+                .entry(style::clean(state).to_string())
+                .or_default()
+                .push(minion.to_string());
         }
     }
 
-    let line = |(place, minions): (String, Vec<String>)| match minions.split_at_checked(NAMES_MAX) {
+    let line = |(state, minions): (String, Vec<String>)| match minions.split_at_checked(NAMES_MAX) {
         Some((first, rest @ [_, ..])) => {
-            format!("{} and {} more: {place}", first.join(", "), rest.len())
+            format!("{} and {} more: {state}", first.join(", "), rest.len())
         }
-        Some(_) | None => format!("{}: {place}", minions.join(", ")),
+        Some(_) | None => format!("{}: {state}", minions.join(", ")),
     };
-    places.into_iter().map(line).collect()
+    minions_by_state.into_iter().map(line).collect()
 }

@@ -1,11 +1,11 @@
-//! `saltern run TARGET FUNCTION …`: submit, follow, and account for every targeted minion.
+//! `saltern run TARGET FUNCTION …`: submits a job, prints its returns, and reports every targeted
+//! minion that did not return.
 //!
-//! ```text
-//!   POST /v1/jobs ─▶ GET /v1/jobs/{jid}/events ─▶ returns as they arrive
-//!                         ▲      │ the stream broke: next master, same job; each minion is shown once
-//!                         └──────┘
-//!                    Done, or nothing new for --timeout ─▶ GET /v1/jobs/{jid} ─▶ why the others have not answered
-//! ```
+//! 1. `POST /v1/jobs` submits the job.
+//! 2. `GET /v1/jobs/{jid}/events` streams the returns as they arrive. If the stream breaks, the
+//!    command follows the same job on the next master. Each minion is still shown only once.
+//! 3. The wait ends when the job is done, or when nothing new arrives for `--timeout`.
+//! 4. `GET /v1/jobs/{jid}` gives the reasons why the remaining minions have not returned.
 
 use super::duration::parse as parse_duration;
 use super::follow::{Follow, Happened, PATIENCE_S_MAX};
@@ -24,7 +24,7 @@ use saltern_wire::{Map, MinionId, Value};
 use serde_json::json;
 use std::time::Duration;
 
-/// What `run` takes.
+/// The arguments of `saltern run`.
 #[derive(Debug, Clone, clap::Args)]
 #[command(
     allow_negative_numbers = true,
@@ -42,39 +42,47 @@ Examples:
 Exit codes: 0 all minions returned, 1 some failed, 2 nothing matched, 3 some did not return"
 )]
 pub struct RunArguments {
-    /// For whom: a glob over minion ids, or as -E -L -G -C say
+    /// The minions: a glob over minion ids, or the kind of expression that -E, -L, -G or -C selects
     #[arg(value_name = "TARGET")]
     expression: String,
-    /// What to run: module.function
+    /// The function to run, as module.function
     function: String,
-    /// Its arguments
+    /// The arguments of the function
     arguments: Vec<String>,
     #[command(flatten)]
     target: TargetOptions,
     /// Print the job's id and do not wait
     #[arg(long = "async")]
     no_wait: bool,
-    /// Stop waiting after so many seconds without a new return; a connected minion that runs states
-    /// is waited for
-    #[arg(short, long, value_name = "SECONDS", default_value_t = 15, value_parser = clap::value_parser!(u64).range(1..=PATIENCE_S_MAX))]
+    /// Stop waiting after this many seconds without a new return, unless a connected minion is
+    /// still running states
+    #[arg(
+        short,
+        long,
+        value_name = "SECONDS",
+        default_value_t = 15,
+        value_parser = clap::value_parser!(u64).range(1..=PATIENCE_S_MAX)
+    )]
     timeout: u64,
-    /// How long minions may accept the job: 90s, 5m, 1h (the setting job_ttl_ms unless given)
+    /// Let minions accept the job for this long: 90s, 5m, 1h [default: the setting job_ttl_ms]
     #[arg(long, value_name = "SPAN", value_parser = parse_duration)]
     ttl: Option<Duration>,
-    /// Keep the job for minions that are away: the same as --ttl, for spans like 7d
+    /// Keep the job open this long for offline minions; the same as --ttl, meant for spans such as
+    /// 7d
     #[arg(long, value_name = "SPAN", value_parser = parse_duration, conflicts_with = "ttl")]
     queue: Option<Duration>,
-    /// Give it to so many minions at a time: a number, or a part of them such as 10%. Goes on
-    /// without this terminal
+    /// Run on this many minions at a time: a number, or a percentage such as 10%. The batch
+    /// continues if this command exits
     #[arg(short, long, value_name = "N|N%", visible_alias = "batch-size")]
     batch: Option<BatchSize>,
-    /// Leave a minion's place in the batch empty for so long after it returned: 5, 90s, 5m
+    /// Wait this long after a minion returns before giving its slot in the batch to the next: 5,
+    /// 90s, 5m
     #[arg(long, value_name = "SPAN", value_parser = parse_duration, requires = "batch")]
     batch_wait: Option<Duration>,
-    /// End a batch at the first minion that fails; those that are away do not count
+    /// Stop the batch as soon as a minion fails; offline minions do not count as failed
     #[arg(long, requires = "batch")]
     failhard: bool,
-    /// Run it on so many of the targeted minions, drawn at random
+    /// Run on only this many of the targeted minions, chosen at random
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     subset: Option<u32>,
     /// Print all returns together at the end
@@ -83,7 +91,7 @@ pub struct RunArguments {
     /// Print a summary at the end
     #[arg(long)]
     summary: bool,
-    /// Print the job's id first, and say when another master is asked
+    /// Print the job's id first, and report each switch to another master
     #[arg(short, long)]
     verbose: bool,
     /// Print the job's id first
@@ -92,7 +100,7 @@ pub struct RunArguments {
 }
 
 impl RunArguments {
-    /// The body of the submission.
+    /// Builds the request body that submits the job. Fails if the target is invalid.
     fn submit(&self) -> Result<Submit, CliError> {
         Ok(Submit {
             target: self.target.target(self.expression.clone())?,
@@ -111,22 +119,27 @@ impl RunArguments {
     }
 }
 
-/// Why the waiting ended.
+/// The reason why the command stopped waiting for returns.
 enum End {
-    /// Every target is settled.
+    /// Every targeted minion has a final outcome.
     Settled,
-    /// Nothing new came for as long as the operator wants to wait.
+    /// Nothing new arrived within `--timeout`.
     Quiet,
-    /// Ctrl-C or SIGTERM: the code to end with.
+    /// Ctrl-C or SIGTERM arrived. Holds the exit code.
     Interrupted(u8),
 }
 
-/// Carries it out.
+/// Runs `saltern run`: submits the job and, unless `--async` is given, prints its returns.
+///
+/// Returns the exit code: 0 if all minions succeeded, 1 if some failed, 2 if none matched, and 3 if
+/// some did not return.
+///
+/// Fails if the target is invalid, a request fails, or output cannot be written.
 pub async fn run(arguments: RunArguments, session: &mut Session) -> Result<u8, CliError> {
     let submit = arguments.submit()?;
     session.client.set_patience(Duration::from_secs(arguments.timeout));
 
-    let answer = match session.client.post("/v1/jobs", &submit).await.map_err(CliError::from) {
+    let response = match session.client.post("/v1/jobs", &submit).await.map_err(CliError::from) {
         Err(error) if error.refusal() == Some(ApiErrorCode::NoMatch) => {
             session
                 .screen
@@ -138,13 +151,14 @@ pub async fn run(arguments: RunArguments, session: &mut Session) -> Result<u8, C
         outcome => outcome?,
     };
 
-    let submitted: Submitted = session.fresh(answer)?;
+    let submitted: Submitted = session.fresh(response)?;
     let jid = submitted.jid;
-    let ended = attend(&arguments, submitted, session).await;
-    ended.inspect_err(|_| lookup::name_job(jid, "saltern job show", session))
+    let result = attend(&arguments, submitted, session).await;
+    result.inspect_err(|_| lookup::name_job(jid, "saltern job show", session))
 }
 
-/// Everything after the submission.
+/// Waits for the submitted job, prints its results and returns the exit code. With `--async`,
+/// prints only the job id.
 async fn attend(
     arguments: &RunArguments,
     submitted: Submitted,
@@ -172,15 +186,16 @@ async fn attend(
         return Ok(code);
     }
 
-    let lost = account(arguments, &mut tally, session).await?;
+    // Print the results so far even if the final lookup fails, and return its error afterwards.
+    let fetch_error = account(arguments, &mut tally, session).await?;
     report(arguments, &tally, session)?;
-    match lost {
+    match fetch_error {
         Some(error) => Err(error),
         None => Ok(tally.exit_code()),
     }
 }
 
-/// Follows the job until the waiting is over, and shows what is new.
+/// Follows the job's events and prints each new return. Returns the reason why the wait ended.
 async fn follow(
     arguments: &RunArguments,
     tally: &mut Tally,
@@ -209,7 +224,11 @@ async fn follow(
     }
 }
 
-/// Asks for the whole job if a minion is not accounted for. The error if no master could be asked.
+/// Fetches the job from a master if any minion's outcome is still unknown, and prints the new
+/// returns.
+///
+/// If the job cannot be fetched, records that as the reason for each missing minion and returns the
+/// error as `Ok(Some(error))`. Fails only if output cannot be written.
 async fn account(
     arguments: &RunArguments,
     tally: &mut Tally,
@@ -227,20 +246,21 @@ async fn account(
             Ok(None)
         }
         Err(error) => {
-            let first = error
+            let first_line = error
                 .to_string()
                 .lines()
                 .next()
                 .unwrap_or_default()
                 .trim_end_matches(':')
                 .to_owned();
-            tally.handle_silence(&format!("not known: {first}"));
+            tally.handle_silence(&format!("not known: {first_line}"));
             Ok(Some(error))
         }
     }
 }
 
-/// Shows one return at once where the format allows it.
+/// Prints the return of `minion` immediately, if the output format can be streamed and `--static`
+/// is not given.
 fn show_return(
     minion: &MinionId,
     arguments: &RunArguments,
@@ -263,6 +283,8 @@ fn show_return(
     Ok(())
 }
 
+/// Formats the return of `minion` in Salt's highstate layout if it is a state run, else in the
+/// nested layout. The result is empty if the minion has not returned.
 fn nested_return(tally: &Tally, minion: &MinionId) -> String {
     let Some(view) = tally.returns().get(minion) else { return String::new() };
     let layout = if view.success { nested::SALT } else { nested::FAILED };
@@ -276,9 +298,13 @@ fn nested_missing(missing: &Missing) -> String {
     nested::entry(missing.minion.as_str(), &Value::from(text), nested::FAILED)
 }
 
-/// What comes when the waiting is over: the rest of the data, then the words about it.
+/// Prints the final output after the wait: the results not printed yet, then hints, the summary and
+/// error messages.
 fn report(arguments: &RunArguments, tally: &Tally, session: &mut Session) -> Result<(), CliError> {
     let missing = tally.missing();
+
+    // Without `--static`, the streaming formats have already printed the returns, so only the
+    // missing minions remain.
     match session.screen.format() {
         Format::Json | Format::Yaml | Format::Table => session.screen.show(&Returned(tally))?,
         Format::Nested => {
@@ -325,7 +351,7 @@ fn report(arguments: &RunArguments, tally: &Tally, session: &mut Session) -> Res
     Ok(())
 }
 
-/// Whether a result may still come.
+/// Returns whether a missing minion may still deliver a return.
 fn may_return(missing: &Missing) -> bool {
     match missing.state {
         Progress::Waiting | Progress::Accepted | Progress::Held => true,
@@ -341,6 +367,7 @@ fn may_return(missing: &Missing) -> bool {
     }
 }
 
+/// Returns the hint that explains how to look up the job's remaining returns later.
 fn look_up(tally: &Tally) -> String {
     format!(
         "The minions may not have all finished running and any remaining minions will return upon \
@@ -354,7 +381,7 @@ fn missing_line(missing: &Missing) -> Value {
     json!(super::tally::RunLine::Missing { minion: &missing.minion, missing: &missing.reason })
 }
 
-/// The whole result.
+/// The complete output of a job: all returns and all missing minions.
 struct Returned<'a>(&'a Tally);
 
 impl Page for Returned<'_> {
@@ -401,7 +428,7 @@ impl Page for Returned<'_> {
     }
 }
 
-/// A job that is not waited for.
+/// The output of `run --async`: a job that was submitted but is not waited for.
 struct Sent<'a> {
     function: &'a str,
     submitted: &'a Submitted,
@@ -409,7 +436,11 @@ struct Sent<'a> {
 
 impl Page for Sent<'_> {
     fn document(&self) -> Value {
-        json!({"jid": self.submitted.jid, "fun": self.function, "targeted": self.submitted.targeted})
+        json!({
+            "jid": self.submitted.jid,
+            "fun": self.function,
+            "targeted": self.submitted.targeted
+        })
     }
 
     fn nested(&self) -> String {

@@ -1,8 +1,8 @@
-//! `saltern schemas DIR`: what `-o json` and `-o ndjson` print, as JSON Schema (draft 2020-12), out
-//! of the types that are printed.
+//! `saltern schemas DIR`: writes JSON Schemas (draft 2020-12) for the output of `-o json` and
+//! `-o ndjson`. The schemas are derived from the types that the commands print.
 //!
-//! `NOUN-VERB.json` describes the document, and `NOUN-VERB.line.json` one line of ndjson where that
-//! is another thing.
+//! `NOUN-VERB.json` describes the JSON document of a command. `NOUN-VERB.line.json` describes one
+//! line of its ndjson output, and exists only if a line differs from the document.
 
 use super::{audit, cluster, debug, doctor, drill, minion, snapshot, tally};
 use saltern_drill::report::Report;
@@ -27,7 +27,9 @@ use schemars::{JsonSchema, Schema};
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// Writes every schema into `dir`, which is made if it is not there; gives their paths.
+/// Writes the output schemas of all commands into `dir`, and returns the paths of the files.
+///
+/// Creates `dir` if it is missing. Fails if the directory or a file cannot be written.
 pub(super) fn write(dir: &Path) -> io::Result<Vec<PathBuf>> {
     let commands = [
         ("assess", one::<saltern_wire::migration::Assessment>()),
@@ -75,6 +77,8 @@ pub(super) fn write(dir: &Path) -> io::Result<Vec<PathBuf>> {
 
     std::fs::create_dir_all(dir)?;
     let mut written = Vec::new();
+
+    // Each command has a document schema, optionally followed by a line schema.
     for (name, schemas) in commands {
         for (extension, schema) in ["json", "line.json"].into_iter().zip(schemas) {
             let path = dir.join(name).with_extension(extension);
@@ -86,6 +90,7 @@ pub(super) fn write(dir: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(written)
 }
 
+/// Returns the schema of a command that prints one `Document`, both as JSON and as ndjson.
 fn one<Document: JsonSchema>() -> Vec<Schema> {
     vec![
         SchemaSettings::draft2020_12()
@@ -95,10 +100,13 @@ fn one<Document: JsonSchema>() -> Vec<Schema> {
     ]
 }
 
+/// Returns the two schemas of a command that prints a `Document` as JSON and `Line`s as ndjson.
 fn lines<Document: JsonSchema, Line: JsonSchema>() -> Vec<Schema> {
     [one::<Document>(), one::<Line>()].concat()
 }
 
+/// Returns the two schemas of a command that prints an array of `Item`s as JSON and one `Item` per
+/// line as ndjson.
 fn list<Item: JsonSchema>() -> Vec<Schema> {
     lines::<Vec<Item>, Item>()
 }

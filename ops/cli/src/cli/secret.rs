@@ -1,4 +1,6 @@
-//! `saltern secret set|give|list|delete`. A value comes from standard input, and no verb shows one.
+//! `saltern secret set|give|list|delete`: manages the secrets that templates read.
+//!
+//! A secret's value is read from standard input. No subcommand prints a value.
 
 use super::minion::label::parse_label;
 use super::{CliError, Session};
@@ -11,46 +13,48 @@ use saltern_wire::pillar::{Readers, SecretName, SecretRecord, SetSecret, check_s
 use serde_json::json;
 use std::io::{self, IsTerminal, Read};
 
-/// Verbs over secrets.
+/// The subcommands of `saltern secret`.
 #[derive(Debug, clap::Subcommand)]
 pub enum SecretCommand {
-    /// Set a secret's value from standard input; without options it stays with the minions that it
-    /// had, a new one with none
+    /// Set a secret's value from standard input. Without options, an existing secret keeps its
+    /// minions and a new one is given to no minion
     #[command(after_help = "Example:\n  saltern secret set db/password --label role=db\n\n\
                             Templates read it as {{ secret('db/password') }}.")]
     Set(Given),
-    /// Change which minions are given a secret; without options, none
+    /// Change which minions are given a secret; without options, no minion is
     #[command(after_help = "Example:\n  saltern secret give db/password --minion 'db-*' --label \
                             stage=prod")]
     Give(Given),
     /// List secrets, without their values
     #[command(after_help = "Example:\n  saltern secret list -o table")]
     List,
-    /// Forget a secret; templates that read it fail from then on
+    /// Delete a secret; templates that read it fail from then on
     #[command(after_help = "Example:\n  saltern secret delete db/password")]
     Delete {
-        /// Which
+        /// The name of the secret
         name: String,
-        /// Do not ask
+        /// Do not ask for confirmation
         #[arg(long, short = 'y')]
         yes: bool,
     },
 }
 
-/// A secret and its minions.
+/// Arguments that name a secret and select the minions that may read it.
 #[derive(Debug, clap::Args)]
 pub struct Given {
-    /// What templates call it
+    /// The name by which templates refer to the secret
     name: String,
-    /// Only minions whose id fits; if repeated, any of them
+    /// Only minions whose id matches this glob; if repeated, one of the globs must match
     #[arg(long = "minion", value_name = "GLOB")]
     minions: Vec<String>,
-    /// Only minions with this label; if repeated, all of them
+    /// Only minions with this label; if repeated, a minion needs all of the labels
     #[arg(long = "label", value_name = "NAME=VALUE", value_parser = parse_label)]
     labels: Vec<(String, String)>,
 }
 
 impl Given {
+    /// Returns the selection of minions that may read the secret. Fails with `Usage` if the same
+    /// label name is given twice.
     fn readers(&self) -> Result<Readers, CliError> {
         let readers = Readers {
             minions: self.minions.clone(),
@@ -68,35 +72,34 @@ impl Given {
     }
 }
 
-/// Carries out a verb.
+/// Runs a `saltern secret` subcommand and returns the exit code 0.
+///
+/// Fails if the options or the value are invalid, the operator declines a deletion, a request
+/// fails, or output cannot be written.
 pub async fn run(command: SecretCommand, session: &mut Session) -> Result<u8, CliError> {
     match command {
-        SecretCommand::Set(given) => {
-            let readers = Some(given.readers()?).filter(|readers| *readers != Readers::default());
-            set(
-                SetSecret { value: Some(read_value(&given.name)?), name: given.name, readers },
-                session,
-            )
-            .await?;
+        SecretCommand::Set(arguments) => {
+            // Without options, the secret keeps its current readers.
+            let readers =
+                Some(arguments.readers()?).filter(|readers| *readers != Readers::default());
+            let value = Some(read_value(&arguments.name)?);
+            set(SetSecret { value, name: arguments.name, readers }, session).await?;
         }
-        SecretCommand::Give(given) => {
-            set(
-                SetSecret { readers: Some(given.readers()?), name: given.name, value: None },
-                session,
-            )
-            .await?
+        SecretCommand::Give(arguments) => {
+            let readers = Some(arguments.readers()?);
+            set(SetSecret { readers, name: arguments.name, value: None }, session).await?;
         }
         SecretCommand::List => {
-            let answer = session.client.get("/v1/secrets", "").await?;
-            let secrets = session.fresh(answer)?;
+            let response = session.client.get("/v1/secrets", "").await?;
+            let secrets = session.fresh(response)?;
             session.screen.show(&Secrets(secrets))?;
         }
         SecretCommand::Delete { name, yes } => {
             if !yes {
                 session.confirm(&format!("The value of {name} will be lost."))?;
             }
-            let answer = session.client.post("/v1/secrets/delete", &SecretName { name }).await?;
-            let SecretName { name } = session.fresh(answer)?;
+            let response = session.client.post("/v1/secrets/delete", &SecretName { name }).await?;
+            let SecretName { name } = session.fresh(response)?;
             session.screen.note(&format!("The secret {name} is deleted."))?;
         }
     }
@@ -104,14 +107,19 @@ pub async fn run(command: SecretCommand, session: &mut Session) -> Result<u8, Cl
     Ok(0)
 }
 
+/// Sends a change of a secret to a master and prints the updated record.
 async fn set(request: SetSecret, session: &mut Session) -> Result<(), CliError> {
-    let answer = session.client.post("/v1/secrets", &request).await?;
-    let secret = session.fresh(answer)?;
+    let response = session.client.post("/v1/secrets", &request).await?;
+    let secret = session.fresh(response)?;
     Ok(session.screen.show(&Secrets(vec![secret]))?)
 }
 
-/// A single line loses its line break, as `echo` adds one. Several lines, such as a key, stay as
-/// they are.
+/// Reads the value of the secret `name` from standard input, with a prompt if that is a terminal.
+///
+/// A single line loses its trailing line break, because `echo` adds one. A value of several lines,
+/// such as a key, is left unchanged.
+///
+/// Fails with `Usage` if the input is not UTF-8 or is not a valid secret value.
 fn read_value(name: &str) -> Result<String, CliError> {
     let read = if io::stdin().is_terminal() {
         ask_secret(&format!("Value of {name}: ")).map(|typed| typed.to_string())
@@ -121,11 +129,13 @@ fn read_value(name: &str) -> Result<String, CliError> {
     let text = read.map_err(|error| {
         CliError::Usage(format!("standard input: {error}; give binary data as base64"))
     })?;
+
     let value = if text.lines().count() == 1 { text.trim_end_matches(['\r', '\n']) } else { &text };
     check_secret(value).map_err(|error| CliError::Usage(error.to_string()))?;
     Ok(value.to_owned())
 }
 
+/// The records of secrets to print. They contain no values.
 struct Secrets(Vec<SecretRecord>);
 
 impl Page for Secrets {

@@ -7,13 +7,15 @@ use saltern_wire::api::Answer;
 use serde_json::json;
 use std::io::{BufRead, IsTerminal};
 
-/// What a verb works with.
+/// The API client and the terminal output that one CLI command uses.
 pub struct Session {
-    /// The masters.
+    /// The client for the masters' HTTP API.
     pub client: Client,
-    /// The terminal.
+    /// The command's standard output and standard error.
     pub screen: Screen,
+    /// Whether the warning about a stale response has been printed.
     warned: bool,
+    /// Whether to print the revision and time of each response.
     shows_as_of: bool,
 }
 
@@ -24,24 +26,29 @@ impl AsMut<Screen> for Session {
 }
 
 impl Session {
-    /// From its two halves.
+    /// Creates a session from an API client and a screen.
     pub fn new(client: Client, screen: Screen) -> Self {
         Self { client, screen, warned: false, shows_as_of: false }
     }
 
-    /// Shows from now on of when each answer is.
+    /// Makes the session print the revision, time and master of every later response.
     pub fn show_as_of(&mut self) {
         self.shows_as_of = true;
     }
 
-    /// Gives the screen back for the last words.
+    /// Consumes the session and returns its screen, so that a final message can be printed.
     pub fn into_screen(self) -> Screen {
         self.screen
     }
 
-    /// The value of an answer, with a warning (one a command) if it may be old.
-    pub fn fresh<T>(&mut self, answer: Answer<T>) -> Result<T, CliError> {
-        if let Some(stale_ms) = answer.stale_ms
+    /// Returns the value of an API response, and warns if it may be stale because the master has no
+    /// quorum. The warning is printed at most once for each command.
+    ///
+    /// After [`Self::show_as_of`], also prints the revision and time of the response.
+    ///
+    /// Fails only if output cannot be written.
+    pub fn fresh<T>(&mut self, response: Answer<T>) -> Result<T, CliError> {
+        if let Some(stale_ms) = response.stale_ms
             && !self.warned
         {
             self.warned = true;
@@ -52,25 +59,33 @@ impl Session {
             };
             self.screen.warn(&format!(
                 "this answer is {age} s old: no quorum (asked {})",
-                answer.master
+                response.master
             ))?;
         }
 
         if self.shows_as_of {
-            let Answer { revision, as_of, stale_ms, master, .. } = &answer;
+            let Answer { revision, as_of, stale_ms, master, .. } = &response;
             if self.screen.format().is_for_people() {
                 let age =
                     stale_ms.map_or_else(|| "current".into(), |ms| format!("{} s old", ms / 1_000));
                 self.screen
                     .note(&format!("as of {as_of}, revision {revision}, by {master}: {age}"))?;
             }
-            self.screen.stamp(json!({ "revision": revision, "as_of": as_of, "stale_ms": stale_ms, "master": master }));
+            self.screen.stamp(json!({
+                "revision": revision,
+                "as_of": as_of,
+                "stale_ms": stale_ms,
+                "master": master
+            }));
         }
 
-        Ok(answer.value)
+        Ok(response.value)
     }
 
-    /// Asks the operator to confirm `question`. Refuses if stdin is not a terminal.
+    /// Asks the operator to confirm `question` on the terminal.
+    ///
+    /// Fails with `Declined` unless the operator types `y` or `yes`, and with `Usage` if standard
+    /// input is not a terminal.
     pub fn confirm(&mut self, question: &str) -> Result<(), CliError> {
         let stdin = std::io::stdin();
         if !stdin.is_terminal() {

@@ -1,10 +1,11 @@
-//! `saltern snapshot …`: the whole truth in one file, and checks of such a file.
+//! `saltern snapshot save|inspect|verify`: saves and checks archives. An archive is a backup of the
+//! whole replicated state in one file.
 //!
-//! `save` asks a master and checks every section while it is written; `inspect` and `verify` ask no
-//! master: they read the file, here, on any machine. Making a cluster out of one is
-//! `saltern-master restore`.
+//! `save` downloads an archive from a master and checks every section as it is written. `inspect`
+//! and `verify` only read the file, so they work on any machine without a master.
+//! `saltern-master restore` creates a cluster from an archive.
 //!
-//! **Invariant.** A file has its name only once it is whole, checked and on the disk.
+//! An archive gets its final file name only after it is complete, verified and synced to disk.
 
 use super::{CliError, Global};
 use crate::ending::asked_to_end;
@@ -27,43 +28,50 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long nothing of an archive may come: a master with a large truth takes a copy of it first.
+/// The longest wait for the next chunk of an archive download. It is long because a master first
+/// copies its replicated state, which may be large.
 const SILENCE_MAX: Duration = Duration::from_secs(120);
 
-/// Piece in which a file is read, in bytes.
+/// The size of the buffer for reading an archive file, in bytes.
 const READ_BYTES: usize = 1024 * 1024;
 
-/// Verbs over backups.
+/// The subcommands of `saltern snapshot`, which work on backups.
 #[derive(Debug, clap::Subcommand)]
 pub enum SnapshotCommand {
-    /// Write everything that the cluster knows into a file, from a master that is current
+    /// Save the cluster's whole state to a file, from a master that is up to date
     #[command(after_help = "Example:\n  saltern snapshot save /backup/saltern.archive\n\n\
                             A cluster is made of it with `saltern-master restore`, \
                             which needs the root key that `saltern-master init` wrote.")]
     Save {
-        /// The file
+        /// The archive file to write
         file: PathBuf,
         /// Overwrite an existing file
         #[arg(long)]
         force: bool,
     },
-    /// Show what an archive is: its cluster, its point in the log, how much it holds. Reads the
-    /// file, asks no master
+    /// Show an archive's cluster, its position in the log and how much it contains. Only reads the
+    /// file; needs no master
     #[command(after_help = "Example:\n  saltern snapshot inspect /media/safe/saltern.snapshot")]
     Inspect {
-        /// The file
+        /// The archive file
         file: PathBuf,
     },
-    /// Check every byte of an archive, and say which are wrong. Reads the file, asks no master.
-    /// Exit 0: whole, 65: not
+    /// Check every byte of an archive and report where it is damaged. Only reads the file; needs no
+    /// master. Exits with 0 if it is intact, and 65 if not
     #[command(after_help = "Example:\n  saltern snapshot verify /media/safe/saltern.snapshot")]
     Verify {
-        /// The file
+        /// The archive file
         file: PathBuf,
     },
 }
 
-/// Carries out a verb.
+/// Runs a `saltern snapshot` subcommand.
+///
+/// Returns the exit code: 1 if `save` wrote an archive that lacks the files of some environments,
+/// and otherwise 0.
+///
+/// Fails if `save` would overwrite a file without `--force`, the download breaks off, a file cannot
+/// be read or written, or the archive is damaged.
 pub async fn run(
     command: SnapshotCommand,
     global: &Global,
@@ -82,6 +90,9 @@ pub async fn run(
             let reply = client.download("/v1/snapshot").await?;
             let server = client.server();
             let verified = save(reply, &file, &server).await?;
+
+            // The archive is valid but incomplete if the master has lost the files of an
+            // environment.
             if let Some(count) = verified.end.counts.get("environments_lacking") {
                 screen.note(&format!(
                     "Saved without the files of {count} environments, which are lost or corrupt: \
@@ -113,9 +124,9 @@ pub async fn run(
 
             let bytes = verified.bytes;
             let sections = verified.sections;
-            let by = &verified.written_by;
+            let written_by = &verified.written_by;
             screen.data(&format!(
-                "{} is whole: {sections} sections with {bytes} bytes, sealed by {by}\n",
+                "{} is whole: {sections} sections with {bytes} bytes, sealed by {written_by}\n",
                 file.display()
             ))?;
         }
@@ -124,17 +135,21 @@ pub async fn run(
     Ok(0)
 }
 
-/// Writes what comes beside `file`, checks it, and gives it its name.
+/// Downloads the archive in `reply` to `FILE.part`, verifies it, and renames it to `file`.
+///
+/// Removes the partial file if the download fails or a signal interrupts it. `server` names the
+/// master in error messages.
 async fn save(mut reply: Reply, file: &Path, server: &str) -> Result<Verified, CliError> {
-    let mut part = file.as_os_str().to_owned();
-    part.push(".part");
-    let part = PathBuf::from(part);
-    let named = |path: &Path, error: io::Error| {
+    let mut part_path = file.as_os_str().to_owned();
+    part_path.push(".part");
+    let part_path = PathBuf::from(part_path);
+    let with_path = |path: &Path, error: io::Error| {
         CliError::Output(io::Error::new(error.kind(), format!("{}: {error}", path.display())))
     };
 
-    // Before the file exists: a signal must not leave it behind.
-    let asked = asked_to_end();
+    // Install the signal handlers before creating the file, so that a signal cannot leave it
+    // behind.
+    let interrupt = asked_to_end();
 
     let mut options = OpenOptions::new();
     let mut out = options
@@ -142,37 +157,43 @@ async fn save(mut reply: Reply, file: &Path, server: &str) -> Result<Verified, C
         .create(true)
         .truncate(true)
         .mode(0o600)
-        .open(&part)
-        .map_err(|error| named(&part, error))?;
-    let taken = tokio::select! {
-        taken = take(&mut reply, &mut out, &part, server) => taken,
-        code = asked => Err(CliError::Interrupted(code)),
+        .open(&part_path)
+        .map_err(|error| with_path(&part_path, error))?;
+    let downloaded = tokio::select! {
+        result = take(&mut reply, &mut out, &part_path, server) => result,
+        code = interrupt => Err(CliError::Interrupted(code)),
     };
 
-    let verified = match taken {
+    let verified = match downloaded {
         Ok(verified) => verified,
         Err(error) => {
-            // The first error is the one to report.
-            let _ = std::fs::remove_file(&part);
+            // The download error matters more than a failure to clean up.
+            let _ = std::fs::remove_file(&part_path);
             return Err(error);
         }
     };
 
-    out.sync_all().map_err(|error| named(&part, error))?;
-    std::fs::rename(&part, file).map_err(|error| named(file, error))?;
+    // Make the contents durable first, then the new name.
+    out.sync_all().map_err(|error| with_path(&part_path, error))?;
+    std::fs::rename(&part_path, file).map_err(|error| with_path(file, error))?;
     let parent =
         file.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    File::open(parent).and_then(|dir| dir.sync_all()).map_err(|error| named(parent, error))?;
+    File::open(parent).and_then(|dir| dir.sync_all()).map_err(|error| with_path(parent, error))?;
     Ok(verified)
 }
 
+/// Copies the archive from `reply` to `out` and verifies it on the way. `part_path` is the path of
+/// `out`, and `server` the master's address, for error messages.
+///
+/// Fails with `Busy` if the download breaks off, stalls or is corrupt, and with `Output` if the
+/// file cannot be written.
 async fn take(
     reply: &mut Reply,
     out: &mut File,
-    part: &Path,
+    part_path: &Path,
     server: &str,
 ) -> Result<Verified, CliError> {
-    let broke_off = |cause: String| {
+    let download_failed = |cause: String| {
         let message = format!(
             "the archive broke off ({server}: {cause}); \
              nothing was kept, ask again or another master"
@@ -184,55 +205,63 @@ async fn take(
 
     let mut reader = Reader::new();
     loop {
-        let piece = match tokio::time::timeout(SILENCE_MAX, reply.chunk()).await {
-            Ok(Some(Ok(piece))) => piece,
+        let chunk = match tokio::time::timeout(SILENCE_MAX, reply.chunk()).await {
+            Ok(Some(Ok(chunk))) => chunk,
             Ok(Some(Err(
                 AttemptError::Unreachable { cause, .. } | AttemptError::Malformed(cause),
             ))) => {
-                return Err(broke_off(cause));
+                return Err(download_failed(cause));
             }
             Ok(Some(Err(AttemptError::Refused(failure)))) => {
-                return Err(broke_off(failure.message));
+                return Err(download_failed(failure.message));
             }
             Ok(None) => break,
             Err(_) => {
-                return Err(broke_off(format!("nothing came for {} s", SILENCE_MAX.as_secs())));
+                return Err(download_failed(format!(
+                    "nothing came for {} s",
+                    SILENCE_MAX.as_secs()
+                )));
             }
         };
 
-        reader.push(&piece).map_err(|error| broke_off(error.to_string()))?;
-        out.write_all(&piece).map_err(|error| {
-            CliError::Output(io::Error::new(error.kind(), format!("{}: {error}", part.display())))
+        reader.push(&chunk).map_err(|error| download_failed(error.to_string()))?;
+        out.write_all(&chunk).map_err(|error| {
+            CliError::Output(io::Error::new(
+                error.kind(),
+                format!("{}: {error}", part_path.display()),
+            ))
         })?;
     }
 
-    reader.finish().map_err(|error| broke_off(error.to_string()))
+    reader.finish().map_err(|error| download_failed(error.to_string()))
 }
 
-/// Reads all of a file, a piece at a time.
+/// Reads the archive `file` in chunks and verifies all of it.
+///
+/// Fails with `Input` if the file cannot be read, and with `Archive` if it is damaged.
 fn read(file: &Path) -> Result<Verified, CliError> {
-    let failed = |cause: String| CliError::Input { path: file.into(), cause };
-    let wrong = |error: ArchiveError| CliError::Archive { path: file.into(), error };
+    let unreadable = |cause: String| CliError::Input { path: file.into(), cause };
+    let damaged = |error: ArchiveError| CliError::Archive { path: file.into(), error };
 
-    let mut open = File::open(file).map_err(|error| failed(error.to_string()))?;
+    let mut input = File::open(file).map_err(|error| unreadable(error.to_string()))?;
     let mut reader = Reader::new();
-    let mut piece = vec![0; READ_BYTES];
+    let mut buffer = vec![0; READ_BYTES];
     loop {
-        let len = open.read(&mut piece).map_err(|error| failed(error.to_string()))?;
+        let len = input.read(&mut buffer).map_err(|error| unreadable(error.to_string()))?;
         if len == 0 {
-            return reader.finish().map_err(wrong);
+            return reader.finish().map_err(damaged);
         }
-        let _: Vec<Part> = reader.push(&piece[..len]).map_err(wrong)?;
+        let _: Vec<Part> = reader.push(&buffer[..len]).map_err(damaged)?;
     }
 }
 
-/// An archive, as people look at it.
+/// The printable description of a verified archive file.
 struct Inspected {
     file: PathBuf,
     verified: Verified,
 }
 
-/// What an archive holds.
+/// A description of an archive: its origin, its position in the log and the size of its contents.
 #[derive(Serialize, JsonSchema)]
 pub(super) struct ArchiveFacts<'a> {
     file: String,
@@ -322,8 +351,8 @@ mod tests {
 
     #[test]
     fn a_file_is_read_whole_or_its_first_wrong_place_is_named() {
-        let home = tempfile::tempdir().expect("a directory");
-        let file = home.path().join("archive");
+        let dir = tempfile::tempdir().expect("a directory");
+        let file = dir.path().join("archive");
         std::fs::write(&file, SMALL).expect("written");
         let verified = read(&file).expect("whole");
         let page = Inspected { file: file.clone(), verified };
@@ -333,16 +362,18 @@ mod tests {
             "{text}"
         );
 
-        let mut bent = SMALL.to_vec();
+        // A flipped bit is reported with its section.
+        let mut corrupted = SMALL.to_vec();
         let at = SMALL.len() - 100;
-        bent[at] ^= 1;
-        std::fs::write(&file, bent).expect("written");
+        corrupted[at] ^= 1;
+        std::fs::write(&file, corrupted).expect("written");
         let error = read(&file).expect_err("bent");
         assert_eq!(error.exit_code(), 65);
         assert!(error.to_string().contains("section 3"), "{error}");
 
+        // A truncated file and a missing file have their own errors.
         std::fs::write(&file, &SMALL[..at]).expect("written");
         assert!(read(&file).expect_err("cut").to_string().contains("was cut"));
-        assert_eq!(read(&home.path().join("absent")).expect_err("absent").exit_code(), 66);
+        assert_eq!(read(&dir.path().join("absent")).expect_err("absent").exit_code(), 66);
     }
 }

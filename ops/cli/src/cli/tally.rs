@@ -1,9 +1,9 @@
-//! The state of one running job as an operator waits for it: who returned, who will not, who is
-//! still owed.
+//! Tracks the results of one job while the CLI waits for it: which minions have returned, which
+//! never will, and which are still outstanding.
 //!
-//! Pure: events and views go in, what is new comes out. A stream that broke and was taken up at
-//! another master tells the same returns again; each minion counts once, and the first return
-//! stays.
+//! This module does no I/O. It receives job events and job views, and reports which results are
+//! new. When a broken event stream is resumed at another master, that master sends the same returns
+//! again. Each minion is therefore counted once, and its first return is kept.
 
 use super::EXIT_MISSING;
 use crate::output::document;
@@ -15,36 +15,41 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// One job's returns so far.
+/// The returns that the CLI has received so far for one job, and the minions that are still
+/// missing.
 #[derive(Debug, Clone)]
 pub struct Tally {
-    /// The job.
+    /// The id of the job.
     pub jid: JobId,
-    /// `module.function`.
+    /// The job's function, as `module.function`.
     pub function: String,
+    /// All targeted minions, including listed ids that matched no accepted minion.
     targeted: BTreeSet<MinionId>,
     returns: BTreeMap<MinionId, ReturnView>,
+    /// The reasons why minions have not returned, for those minions where a reason is known.
     missing: BTreeMap<MinionId, Missing>,
+    /// The latest progress of the batch, if the job runs in batches.
     batch: Option<BatchView>,
 }
 
-/// What an event meant.
+/// The effect that one job event had on a [`Tally`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Step {
-    /// A batch went on, or was paused, resumed or ended.
+    /// The job's batch advanced, or was paused, resumed or ended.
     Batch(BatchView),
     /// A minion returned for the first time.
     Returned(MinionId),
     /// A minion will not return.
     GivenUp(MinionId),
-    /// Known already, or about a minion that was not targeted.
+    /// The event was a duplicate, or concerned a minion that was not targeted.
     Nothing,
-    /// Every target is settled.
+    /// Every targeted minion has a final outcome.
     Done,
 }
 
 impl Tally {
-    /// A job of which nothing is known but for whom it is.
+    /// Creates the tally of a newly submitted job, with no returns yet. Listed ids that matched no
+    /// accepted minion count as missing from the start.
     pub fn new(function: String, submitted: Submitted) -> Self {
         let missing: BTreeMap<_, _> = submitted
             .unmatched
@@ -63,7 +68,7 @@ impl Tally {
         }
     }
 
-    /// Takes in one event.
+    /// Records one job event and returns its effect on the tally.
     pub fn handle_event(&mut self, event: JobEvent) -> Step {
         match event {
             JobEvent::Return { minion, view } => self.returned(minion, view),
@@ -81,12 +86,14 @@ impl Tally {
         }
     }
 
-    /// Whether the turn of some minions is still to come, as far as is known.
+    /// Returns whether the job's batch is not paused and still has minions waiting for a slot,
+    /// according to the latest batch event.
     pub fn has_turns_to_come(&self) -> bool {
         self.batch.is_some_and(|batch| batch.held > 0 && !batch.status.paused)
     }
 
-    /// Takes in the whole job; gives the minions whose returns are new, sorted.
+    /// Merges the job as fetched from a master into the tally. Returns the minions whose returns
+    /// are new, sorted by id.
     pub fn handle_view(&mut self, view: JobView) -> Vec<MinionId> {
         let mut new = Vec::new();
         for (minion, view) in view.returns {
@@ -103,7 +110,8 @@ impl Tally {
         new
     }
 
-    /// Writes down why nothing can be said of those who are still owed.
+    /// Records `reason` for every minion that has not returned and has no reason yet. Used when no
+    /// master could be queried about the job.
     pub fn handle_silence(&mut self, reason: &str) {
         for minion in self.owed() {
             let missing = Missing::new(minion.clone(), Progress::Waiting, reason);
@@ -111,6 +119,7 @@ impl Tally {
         }
     }
 
+    /// Stores the return of `minion`, unless the minion was not targeted or has already returned.
     fn returned(&mut self, minion: MinionId, view: ReturnView) -> Step {
         if !self.owes(&minion) {
             return Step::Nothing;
@@ -120,30 +129,33 @@ impl Tally {
         Step::Returned(minion)
     }
 
+    /// Returns whether `minion` was targeted and has not returned.
     fn owes(&self, minion: &MinionId) -> bool {
         self.targeted.contains(minion) && !self.returns.contains_key(minion)
     }
 
-    /// Minions that have not returned, sorted.
+    /// Returns the targeted minions that have not returned, sorted by id.
     pub fn owed(&self) -> Vec<MinionId> {
         self.targeted.iter().filter(|minion| self.owes(minion)).cloned().collect()
     }
 
-    /// Whether something is known of every target.
+    /// Returns whether every targeted minion has either returned or a known reason for being
+    /// missing.
     pub fn is_settled(&self) -> bool {
         self.targeted
             .iter()
             .all(|minion| self.returns.contains_key(minion) || self.missing.contains_key(minion))
     }
 
-    /// The returns, by minion.
+    /// Returns the results received so far, by minion id.
     pub fn returns(&self) -> &BTreeMap<MinionId, ReturnView> {
         &self.returns
     }
 
-    /// Who has not returned, with the reason where one is known.
+    /// Returns the minions that have not returned, each with the reason. A placeholder is used if
+    /// no master gave a reason.
     pub fn missing(&self) -> Vec<Missing> {
-        let unknown = |minion: MinionId| {
+        let with_reason = |minion: MinionId| {
             let reason = "the master gave no reason".to_owned();
             self.missing.get(&minion).cloned().unwrap_or(Missing::new(
                 minion,
@@ -151,15 +163,16 @@ impl Tally {
                 reason,
             ))
         };
-        self.owed().into_iter().map(unknown).collect()
+        self.owed().into_iter().map(with_reason).collect()
     }
 
-    /// How many returned a failure.
+    /// Returns the number of minions that returned a failure.
     pub fn failures(&self) -> usize {
         self.returns.values().filter(|view| !view.success).count()
     }
 
-    /// 0 if every minion returned success, 1 if one failed, 3 if one did not return.
+    /// Returns the exit code for the job: 1 if any minion failed, else 3 if any did not return,
+    /// else 0.
     pub fn exit_code(&self) -> u8 {
         match (self.failures(), self.owed().is_empty()) {
             (0, true) => 0,
@@ -168,7 +181,7 @@ impl Tally {
         }
     }
 
-    /// The one document of `run -o json`.
+    /// Returns the JSON document that `run -o json` prints.
     pub fn document(&self) -> Value {
         document(&RunDocument {
             jid: self.jid,
@@ -183,12 +196,13 @@ impl Tally {
         })
     }
 
-    /// One line of `run -o ndjson`; `None` if the minion has not returned.
+    /// Returns the line that `run -o ndjson` prints for `minion`, or `None` if the minion has not
+    /// returned.
     pub fn line(&self, minion: &MinionId) -> Option<Value> {
         Some(document(&RunLine::Returned { minion, returned: self.returns.get(minion)?.into() }))
     }
 
-    /// Salt's `--summary`.
+    /// Returns the summary text in the format of Salt's `--summary`.
     pub fn summary(&self) -> String {
         let rule = "-".repeat(43);
         let targeted = self.targeted.len();
@@ -219,7 +233,7 @@ pub(super) struct RunDocument<'a> {
     missing: Vec<Absent>,
 }
 
-/// One minion's return, or why it has none.
+/// One minion's return, or the reason why the minion did not return.
 #[derive(Serialize, JsonSchema)]
 #[serde(untagged)]
 pub(super) enum RunLine<'a> {
@@ -334,7 +348,9 @@ mod tests {
         });
         assert_eq!(tally.document(), expect);
 
-        let line = json!({"minion": "web-a", "return": true, "retcode": 0, "success": true, "master": "m1"});
+        let line = json!({
+            "minion": "web-a", "return": true, "retcode": 0, "success": true, "master": "m1"
+        });
         assert_eq!(tally.line(&id("web-a")), Some(line));
         assert_eq!(tally.line(&id("web-b")), None);
     }

@@ -1,9 +1,9 @@
-//! `-E -L -G -I -J -C TARGET`, the same wherever minions are chosen.
+//! The target options `-E -L -G -I -J -C`, which all commands that select minions share.
 
 use super::CliError;
 use saltern_wire::target::{Budget, Target, TargetKind};
 
-/// How a target is read; a glob unless told otherwise.
+/// Options that select how TARGET is interpreted. By default it is a glob over minion ids.
 #[derive(Debug, Clone, Default, PartialEq, Eq, clap::Args)]
 #[group(multiple = false)]
 #[command(next_help_heading = "Target options")]
@@ -17,7 +17,7 @@ pub struct TargetOptions {
     /// TARGET is GRAIN:GLOB, for example os:Debian
     #[arg(short = 'G', long = "grain")]
     grain: bool,
-    /// TARGET is words: G@ E@ L@ I@ J@ and globs, joined by and, or, not, ( )
+    /// TARGET is a compound expression: G@ E@ L@ I@ J@ terms and globs, joined by and, or, not, ( )
     #[arg(short = 'C', long = "compound")]
     compound: bool,
     /// TARGET is KEY:GLOB over the pillar, for example role:web
@@ -29,16 +29,25 @@ pub struct TargetOptions {
 }
 
 impl TargetOptions {
-    /// The target, checked here so that a mistake in it reaches no master.
+    /// Builds a target of the selected kind from `expression`.
+    ///
+    /// Fails with `Usage` if the expression is invalid, so that a mistake is never sent to a
+    /// master.
     pub fn target(&self, expression: String) -> Result<Target, CliError> {
-        let kind = match (self.regex, self.list, self.grain, self.compound) {
-            _ if self.pillar => TargetKind::Pillar,
-            _ if self.pillar_regex => TargetKind::PillarRegex,
-            (true, ..) => TargetKind::Regex,
-            (_, true, ..) => TargetKind::List,
-            (_, _, true, _) => TargetKind::Grain,
-            (_, _, _, true) => TargetKind::Compound,
-            (false, false, false, false) => TargetKind::Glob,
+        let kind = if self.pillar {
+            TargetKind::Pillar
+        } else if self.pillar_regex {
+            TargetKind::PillarRegex
+        } else if self.regex {
+            TargetKind::Regex
+        } else if self.list {
+            TargetKind::List
+        } else if self.grain {
+            TargetKind::Grain
+        } else if self.compound {
+            TargetKind::Compound
+        } else {
+            TargetKind::Glob
         };
 
         let target = Target { kind, expression };
@@ -49,12 +58,13 @@ impl TargetOptions {
     }
 }
 
-/// The name of a kind in a query of the API.
+/// Returns the name of a target kind as it is written in an API query string.
 pub fn kind_name(kind: TargetKind) -> String {
     crate::output::document(&kind).as_str().unwrap_or_default().to_owned()
 }
 
-/// A target as Salt shows it: a list as a list.
+/// Returns a target as Salt prints it: an array of ids for a list target, and the expression string
+/// for every other kind.
 pub fn shown(target: &Target) -> saltern_wire::Value {
     match target.kind {
         TargetKind::List => {

@@ -1,5 +1,5 @@
-//! The command line as it is typed: what parses, what is refused, and what every command says about
-//! itself.
+//! Tests of the `saltern` command line: which arguments are accepted or rejected, the help text of
+//! each command, and the exit code of each error.
 
 use super::*;
 use clap::error::ErrorKind;
@@ -65,7 +65,7 @@ fn what_operators_type_is_taken() {
 
 #[test]
 fn what_cannot_be_is_refused_with_the_reason() {
-    for (line, kind, part) in [
+    for (line, kind, expected_text) in [
         ("key accept", ErrorKind::MissingRequiredArgument, "--all"),
         ("run * -b 0 test.ping", ErrorKind::ValueValidation, "10%"),
         ("run * -b 101% test.ping", ErrorKind::ValueValidation, "up to 100%"),
@@ -90,13 +90,13 @@ fn what_cannot_be_is_refused_with_the_reason() {
     ] {
         let error = parse(line).map(|_| ()).expect_err(line);
         assert_eq!(error.kind(), kind, "{line}: {error}");
-        assert!(error.to_string().contains(part), "{line}: {error}");
+        assert!(error.to_string().contains(expected_text), "{line}: {error}");
     }
 }
 
 #[test]
 fn every_command_shows_an_example() {
-    fn look(command: &clap::Command, path: &str) {
+    fn check_help(command: &clap::Command, path: &str) {
         let path = format!("{path} {}", command.get_name());
         if command.get_subcommands().next().is_none() {
             let help = command.clone().render_long_help().to_string();
@@ -105,11 +105,11 @@ fn every_command_shows_an_example() {
 
         assert!(command.get_about().is_some(), "{path} does not say what it is");
         for inner in command.get_subcommands().filter(|inner| inner.get_name() != "help") {
-            look(inner, &path);
+            check_help(inner, &path);
         }
     }
 
-    look(&Cli::command(), "");
+    check_help(&Cli::command(), "");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! `saltern token`: who may ask the masters for what.
+//! `saltern token`: manages API tokens, which identify callers and limit their permissions.
 
 use super::{CliError, Session};
 use crate::output::table::Table;
@@ -10,46 +10,47 @@ use saltern_wire::api::{ClientToken, NewToken, TokenRequest, WhoAmI};
 use saltern_wire::cast;
 use std::time::Duration;
 
-/// Verbs over API tokens.
+/// The subcommands of `saltern token`.
 #[derive(Debug, clap::Subcommand)]
 pub enum TokenCommand {
-    /// Make a token and print it, this once
+    /// Create a token and print it; it cannot be shown again
     #[command(after_help = "Examples:\n  saltern token create ci --role operator --function \
                             'test.*' --function state.apply --target 'web-*' --ttl 30d\n  saltern \
                             token create grafana --role viewer --ttl 366d > grafana.token")]
     Create {
-        /// Its name, which stands in the audit log
+        /// The token's name, which appears in the audit log
         name: String,
-        /// Its role: viewer, operator or admin
+        /// The token's role: viewer, operator or admin
         #[arg(long)]
         role: Role,
-        /// Of an operator: a glob of functions that it may run; repeatable
+        /// For an operator token: a glob of functions that it may run; repeatable
         #[arg(long = "function", value_name = "GLOB")]
         functions: Vec<String>,
-        /// Of an operator: a function that it may run with these arguments only, each a regular
-        /// expression for the whole argument, as '{function: cmd.run, args: ["systemctl reload
-        /// [a-z]+"], kwargs: {timeout: "[0-9]*"}}'; repeatable
+        /// For an operator token: a function that it may run only with matching arguments. Each
+        /// pattern is a regular expression for a whole argument, as in '{function: cmd.run, args:
+        /// ["systemctl reload [a-z]+"], kwargs: {timeout: "[0-9]*"}}'; repeatable
         #[arg(long = "call", value_name = "YAML", value_parser = call_pattern)]
         calls: Vec<CallPattern>,
-        /// A glob of minions that an operator may reach, and that it or a viewer may read about;
-        /// repeatable. A viewer without any reads about all
+        /// A glob of minions that an operator token may run jobs on, and whose data an operator or
+        /// viewer token may read; repeatable. A viewer token without this option may read all
+        /// minions
         #[arg(long = "target", value_name = "GLOB")]
         targets: Vec<String>,
-        /// Of an operator: where it may push, as files/base or 'pillar/dev-*'; with + first, also
-        /// by force; repeatable
+        /// For an operator token: an environment that it may push to, such as files/base or
+        /// 'pillar/dev-*'; a leading + also allows forced pushes; repeatable
         #[arg(long, value_name = "TREE/GLOB")]
         push: Vec<String>,
-        /// How long it is good for, at most 366d
+        /// The token's lifetime, at most 366d
         #[arg(long, default_value = "30d", value_parser = super::duration::parse)]
         ttl: Duration,
     },
-    /// Show the tokens there are, without their secrets
+    /// List the tokens, without their secrets
     #[command(after_help = "Example:\n  saltern token list -o table")]
     List,
-    /// End a token at once
+    /// Revoke a token immediately
     #[command(after_help = "Example:\n  saltern token revoke ci")]
     Revoke {
-        /// Its name or id
+        /// The token's name or id
         token: String,
     },
     /// Show the caller's identity and permissions
@@ -57,14 +58,16 @@ pub enum TokenCommand {
     Whoami,
 }
 
-/// Carries out a verb.
+/// Runs a `saltern token` subcommand and returns the exit code 0.
+///
+/// Fails if the request fails or output cannot be written.
 pub async fn run(command: TokenCommand, session: &mut Session) -> Result<u8, CliError> {
     match command {
         TokenCommand::Create { name, role, functions, calls, targets, push, ttl } => {
-            // Drawn here: the secret never travels, and asking several masters for it makes one
-            // token.
+            // The token is generated here, and only its public key is sent. The secret thus never
+            // crosses the network, and a retry at another master creates no second token.
             let token = ApiToken::from_random(session.client.draw());
-            let brought = Some(ClientToken { id: token.id, public_key: token.public_key() });
+            let client_token = Some(ClientToken { id: token.id, public_key: token.public_key() });
             let body = TokenRequest {
                 name,
                 role,
@@ -73,14 +76,14 @@ pub async fn run(command: TokenCommand, session: &mut Session) -> Result<u8, Cli
                 targets,
                 push,
                 ttl_ms: cast::millis(ttl),
-                client_token: brought,
+                client_token,
             };
 
-            let answer = session.client.post("/v1/tokens", &body).await?;
-            let made: NewToken = session.fresh(answer)?;
-            let name = made.record.name.clone();
-            let expires = made.record.expires;
-            session.screen.show(&Made(NewToken { token: Some(token.text()), ..made }))?;
+            let response = session.client.post("/v1/tokens", &body).await?;
+            let created: NewToken = session.fresh(response)?;
+            let name = created.record.name.clone();
+            let expires = created.record.expires;
+            session.screen.show(&Made(NewToken { token: Some(token.text()), ..created }))?;
 
             if session.screen.format() == Format::Nested {
                 session.screen.note(&format!(
@@ -91,41 +94,45 @@ pub async fn run(command: TokenCommand, session: &mut Session) -> Result<u8, Cli
             }
         }
         TokenCommand::List => {
-            let answer = session.client.get("/v1/tokens", "").await?;
-            let tokens: Vec<TokenRecord> = session.fresh(answer)?;
+            let response = session.client.get("/v1/tokens", "").await?;
+            let tokens: Vec<TokenRecord> = session.fresh(response)?;
             session.screen.show(&Tokens(tokens))?;
         }
         TokenCommand::Revoke { token } => {
-            let answer = session.client.delete(&format!("/v1/tokens/{}", segment(&token))).await?;
-            let gone: TokenRecord = session.fresh(answer)?;
-            session
-                .screen
-                .note(&format!("The token {} ({}) is no longer valid.", gone.name, gone.id))?;
-            session.screen.show(&Tokens(vec![gone]))?;
+            let response =
+                session.client.delete(&format!("/v1/tokens/{}", segment(&token))).await?;
+            let revoked: TokenRecord = session.fresh(response)?;
+            session.screen.note(&format!(
+                "The token {} ({}) is no longer valid.",
+                revoked.name, revoked.id
+            ))?;
+            session.screen.show(&Tokens(vec![revoked]))?;
         }
         TokenCommand::Whoami => {
-            let answer = session.client.get("/v1/whoami", "").await?;
-            let who: WhoAmI = session.fresh(answer)?;
-            session.screen.show(&Who(who))?;
+            let response = session.client.get("/v1/whoami", "").await?;
+            let identity: WhoAmI = session.fresh(response)?;
+            session.screen.show(&Who(identity))?;
         }
     }
 
     Ok(0)
 }
 
-/// What `grant` may run and where it may push, for one cell of a table.
+/// Formats the functions that `grant` may run and the environments that it may push to, as one
+/// comma-separated table cell.
 fn rights(grant: &Grant) -> String {
     let pushes = grant.push.iter().map(|pattern| format!("push:{pattern}"));
     grant.runnable().into_iter().chain(pushes).collect::<Vec<_>>().join(",")
 }
 
+/// Parses the YAML value of a `--call` option.
 fn call_pattern(text: &str) -> Result<CallPattern, String> {
     let form = "{function: GLOB, args: [REGEX, …], kwargs: {NAME: REGEX}}";
     serde_saphyr::from_str(text)
         .map_err(|error| format!("{}; write {form}", error.without_snippet()))
 }
 
-/// A token that was made: on stdout alone, so that it can be piped.
+/// The output of `token create`. The default format prints only the token, so that it can be piped.
 struct Made(NewToken);
 
 impl Page for Made {
@@ -183,6 +190,7 @@ impl Page for Tokens {
     }
 }
 
+/// The output of `token whoami`.
 struct Who(WhoAmI);
 
 impl Page for Who {

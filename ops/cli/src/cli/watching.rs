@@ -1,7 +1,7 @@
-//! `--watch`: a read that is repeated until Ctrl-C.
+//! The `--watch` option, which repeats a read-only command until Ctrl-C.
 //!
-//! On a terminal every answer stands where the one before stood. Elsewhere each follows the last:
-//! with json and yaml as one document after the other (yaml's separated by `---`), with ndjson as
+//! On a terminal, each run replaces the output of the previous one. Otherwise the output is
+//! appended: JSON and YAML as consecutive documents (YAML separated by `---`), and ndjson as
 //! further lines.
 
 use super::cluster::ClusterCommand;
@@ -20,14 +20,16 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// The shortest pause: a list of all jobs twenty times a second would be an attack.
+/// The shortest pause between two runs. Listing all jobs twenty times a second would overload a
+/// master.
 const PAUSE_MIN: Duration = Duration::from_millis(200);
 
-/// Why a command is not repeated.
+/// The error message for a command that `--watch` cannot repeat.
 const NO_READ: &str = "--watch repeats what only reads and ends: lists, show, get, status, \
                        forecast, why, audit, doctor, plan, report";
 
-/// Whether a command only reads, and ends by itself.
+/// Returns whether `--watch` may repeat `command`, one of the commands that use a shared `Session`.
+/// It may if the command only reads and exits by itself.
 pub(super) fn is_read(command: &Asking) -> bool {
     if let Asking::Files(command) = command {
         return command.is_read();
@@ -56,8 +58,11 @@ pub(super) fn is_read(command: &Asking) -> bool {
     )
 }
 
-/// The same of one that asks by itself. What it reads has to be able to change: an archive and a
-/// list of scenarios do not.
+/// Returns whether `--watch` may repeat `command`, one of the commands that create their own API
+/// client.
+///
+/// The command must only read, and its result must be able to change. This excludes the commands
+/// that read an archive or list the drill scenarios.
 pub(super) fn is_look(command: &Command) -> bool {
     matches!(
         command,
@@ -65,11 +70,16 @@ pub(super) fn is_look(command: &Command) -> bool {
     )
 }
 
-/// Repeats a read until Ctrl-C. `again` gives the command anew.
+/// Runs a read-only `command` repeatedly until Ctrl-C, pausing for `interval` between runs.
+///
+/// Each run consumes the command, so `reparse` must supply a new copy. If it returns `None`, the
+/// loop ends.
+///
+/// Fails with `Usage` if the command cannot be watched.
 pub(super) async fn run(
     command: Asking,
-    every: Duration,
-    again: impl Fn() -> Option<Asking>,
+    interval: Duration,
+    reparse: impl Fn() -> Option<Asking>,
     session: &mut Session,
 ) -> Result<u8, CliError> {
     if !is_read(&command) {
@@ -77,17 +87,20 @@ pub(super) async fn run(
     }
 
     let mut next = Some(command);
-    repeat(every, session, async |session| match next.take().or_else(&again) {
+    repeat(interval, session, async |session| match next.take().or_else(&reparse) {
         Some(command) => command.run(session).await.map(Some),
         None => Ok(None),
     })
     .await
 }
 
-/// The same for a command that asks by itself.
+/// Runs a read-only `command` that creates its own API client, such as `doctor`, repeatedly until
+/// Ctrl-C. Pauses for `interval` between runs.
+///
+/// Fails with `Usage` if the command cannot be watched.
 pub(super) async fn look(
     command: Command,
-    every: Duration,
+    interval: Duration,
     global: &Global,
     entropy: &Arc<dyn Entropy>,
     screen: &mut Screen,
@@ -97,50 +110,55 @@ pub(super) async fn look(
     }
 
     let mut next = Some(command);
-    repeat(every, screen, async |screen| match next.take().or_else(super::again) {
+    repeat(interval, screen, async |screen| match next.take().or_else(super::again) {
         Some(command) => command.run(global, entropy, screen).await.map(Some),
         None => Ok(None),
     })
     .await
 }
 
-/// Does it again and again, until Ctrl-C or until it gives no exit code.
+/// Calls `run_once` in a loop, pausing for `interval` between calls.
+///
+/// Returns 0 on Ctrl-C. If `run_once` returns `None`, stops and returns the exit code of the
+/// previous run. API client errors are printed and the loop continues. Any other error ends the
+/// loop.
 async fn repeat<S: AsMut<Screen>>(
-    every: Duration,
-    to: &mut S,
-    mut once: impl AsyncFnMut(&mut S) -> Result<Option<u8>, CliError>,
+    interval: Duration,
+    output: &mut S,
+    mut run_once: impl AsyncFnMut(&mut S) -> Result<Option<u8>, CliError>,
 ) -> Result<u8, CliError> {
     let mut interrupt = asked_to_end();
-    let on_screen = std::io::stdout().is_terminal();
+    let is_terminal = std::io::stdout().is_terminal();
     let mut code = 0;
-    for number in 0_u64.. {
-        let screen = to.as_mut();
-        if on_screen {
+    for iteration in 0_u64.. {
+        // Clear the terminal, or separate this run's output from the previous one.
+        let screen = output.as_mut();
+        if is_terminal {
             screen.control("\u{1b}[H\u{1b}[2J")?;
-        } else if number > 0 && screen.format() == Format::Yaml {
+        } else if iteration > 0 && screen.format() == Format::Yaml {
             screen.data("---\n")?;
-        } else if number > 0 && screen.format().is_for_people() {
+        } else if iteration > 0 && screen.format().is_for_people() {
             screen.data("\n")?;
         }
 
-        let end = tokio::select! {
-            end = once(to) => end,
+        let result = tokio::select! {
+            result = run_once(output) => result,
             _ = &mut interrupt => return Ok(0),
         };
 
-        code = match end {
+        code = match result {
             Ok(Some(code)) => code,
             Ok(None) => break,
             Err(error @ CliError::Client(_)) => {
-                // Masters go and come; the operator wants to see both.
-                to.as_mut().error(&error.to_string())?;
+                // Keep watching, because the operator wants to see masters both fail and come back.
+                output.as_mut().error(&error.to_string())?;
                 error.exit_code()
             }
             Err(error) => return Err(error),
         };
 
         tokio::select! {
-            () = sleep(every.max(PAUSE_MIN)) => {}
+            () = sleep(interval.max(PAUSE_MIN)) => {}
             _ = &mut interrupt => return Ok(0),
         }
     }
@@ -156,17 +174,15 @@ mod tests {
 
     #[test]
     fn every_read_can_be_watched_and_nothing_else() {
-        let is_watched = |line: &str| {
-            let words = std::iter::once("saltern").chain(line.split(' '));
-            match Cli::try_parse_from(words)
+        let can_be_watched = |line: &str| {
+            let arguments = std::iter::once("saltern").chain(line.split(' '));
+            let command = Cli::try_parse_from(arguments)
                 .unwrap_or_else(|error| panic!("{line}: {error}"))
-                .command
-            {
-                Command::Asks(command) => is_read(&command),
-                command => is_look(&command),
-            }
+                .command;
+            if let Command::Asks(command) = &command { is_read(command) } else { is_look(&command) }
         };
 
+        // These commands only read, and their results can change.
         for line in [
             "key list",
             "key show *",
@@ -189,9 +205,10 @@ mod tests {
             "drill plan leader-crash",
             "drill report latest",
         ] {
-            assert!(is_watched(line), "{line}");
+            assert!(can_be_watched(line), "{line}");
         }
 
+        // These commands write, never exit, or always print the same.
         for line in [
             "run * test.ping",
             "key accept web-1",
@@ -206,7 +223,7 @@ mod tests {
             "snapshot save x",
             "debug bundle x",
         ] {
-            assert!(!is_watched(line), "{line}");
+            assert!(!can_be_watched(line), "{line}");
         }
     }
 }

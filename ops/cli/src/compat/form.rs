@@ -1,7 +1,7 @@
-//! Salt's outputters: a value as `--out` asks for it, to the byte.
+//! Salt's outputters: formats a value as `--out` selects, byte for byte as Salt does.
 //!
-//! Pure. `json` and `raw` follow Python, whose programs read them: `, ` and `: ` in one line,
-//! `True` and `None` in `raw`.
+//! This module does no I/O. The `json` and `raw` formats follow Python, because existing programs
+//! parse them: single-line JSON has a space after `,` and `:`, and `raw` prints `True` and `None`.
 
 use crate::output::highstate::Highstate;
 use crate::output::json::visible;
@@ -13,49 +13,51 @@ use serde_json::ser::{CompactFormatter, Formatter, PrettyFormatter};
 use std::collections::BTreeMap;
 use std::io;
 
-/// Salt's `--out`.
+/// An output format, selected with Salt's `--out`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, clap::ValueEnum)]
 pub enum Outputter {
     /// Indented text
     #[default]
     Nested,
-    /// State runs state by state, all else nested; the default
+    /// State runs listed state by state, and everything else as nested; the default
     Highstate,
-    /// JSON, one document a return
+    /// JSON
     Json,
     /// YAML
     Yaml,
-    /// `minion: value`, one line a line
+    /// `minion: value`, with the prefix repeated on every line
     Txt,
-    /// Python's form
+    /// Python's repr
     #[value(alias = "pprint")]
     Raw,
-    /// Values without names
+    /// Only the values, one per line
     #[value(name = "newline_values_only")]
     NewlineValuesOnly,
-    /// Nothing
+    /// No output
     #[value(alias = "no_return", alias = "no_out")]
     Quiet,
 }
 
-/// How values are written.
+/// The output settings of a Salt command: the outputter and its options.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Form {
-    /// In which language.
+    /// The output format.
     pub outputter: Outputter,
-    /// Spaces of a step in JSON; Salt's 4 unless given, negative for one line.
+    /// The number of spaces per level of JSON. The default is 4 as in Salt, and a negative number
+    /// selects a single line.
     pub indent: Option<i32>,
-    /// How the returns of state runs are shown; `None` if as any other value.
+    /// The options for displaying the returns of state runs. If `None`, these returns are formatted
+    /// like any other value.
     pub states: Option<Highstate>,
 }
 
 impl Form {
-    /// The same, for the returns of `function`.
+    /// Returns these settings, adjusted for displaying the returns of `function`.
     pub fn of(self, function: &str) -> Self {
         Self { states: self.states.map(|states| states.of(function)), ..self }
     }
 
-    /// `{name: value}` as a return is shown; `failed` colours it.
+    /// Formats one minion's return as `{name: value}`. `failed` selects the colour for a failure.
     pub fn entry(self, name: &str, value: &Value, failed: bool) -> String {
         if let Some(run) = self.states.and_then(|states| states.entry(name, value, failed)) {
             return run;
@@ -77,7 +79,7 @@ impl Form {
         }
     }
 
-    /// A whole value.
+    /// Formats a complete value with the selected outputter.
     pub fn value(self, value: &Value) -> String {
         match self.outputter {
             Outputter::Nested | Outputter::Highstate => match value.as_object() {
@@ -108,7 +110,8 @@ impl Form {
     }
 }
 
-/// JSON as Python's `json.dumps` writes it, ended.
+/// Formats `value` as Python's `json.dumps` does, followed by a newline. A negative `indent` puts
+/// everything on one line.
 pub fn json(value: &Value, indent: i32) -> String {
     let mut bytes = Vec::new();
     let written = match usize::try_from(indent) {
@@ -122,13 +125,13 @@ pub fn json(value: &Value, indent: i32) -> String {
 
     match written {
         Ok(()) => visible(&String::from_utf8_lossy(&bytes)) + "\n",
-        // A Vec takes every byte and a Value has no unrepresentable part; the compact form cannot
-        // fail either.
+        // This cannot happen, because writing to a `Vec` never fails and every `Value` can be
+        // serialized. The compact form is a fallback that cannot fail.
         Err(_) => format!("{value}\n"),
     }
 }
 
-/// One line with a blank after `,` and `:`.
+/// A JSON formatter that writes a single line with a space after each `,` and `:`, as Python does.
 struct Spaced;
 
 impl Formatter for Spaced {
@@ -154,7 +157,8 @@ impl Formatter for Spaced {
     }
 }
 
-/// `name: line` for every line of a text, or for a value in Python's form.
+/// Formats a value for the `txt` outputter. A string gives `name: line` for each of its lines. Any
+/// other value gives one line with its Python repr.
 fn text_lines(name: &str, value: &Value) -> String {
     match value {
         Value::String(text) => text
@@ -167,6 +171,8 @@ fn text_lines(name: &str, value: &Value) -> String {
     }
 }
 
+/// Formats a value for the `newline_values_only` outputter: each scalar in it on a line of its own,
+/// without keys.
 fn values_only(value: &Value) -> String {
     match value {
         Value::Object(map) => map.values().map(values_only).collect(),
@@ -177,7 +183,8 @@ fn values_only(value: &Value) -> String {
     }
 }
 
-/// A text as it is, anything else in Python's form.
+/// Returns a string without quotes and with its control characters made harmless, or the Python
+/// repr of any other value.
 fn plain(value: &Value) -> String {
     match value {
         Value::String(text) => text.split('\n').map(style::clean).collect::<Vec<_>>().join("\n"),

@@ -1,20 +1,19 @@
-//! Called as `salt`, `salt-key`, `salt-run`, `salt-cp` or `salt-call`, the program takes Salt's
-//! flags and prints Salt's output.
+//! Compatibility with Salt's command lines. When this program is invoked as `salt`, `salt-key`,
+//! `salt-run`, `salt-cp` or `salt-call`, it accepts Salt's flags and prints Salt's output.
 //!
-//! ```text
-//!   argv[0] ─▶ of() ─▶ salt · salt_key · salt_run · salt_call      one module for each command: flags, questions, exit code
-//!                              │ asks masters as every noun does         (cli::Session)
-//!                              ▼
-//!                           form: --out, as Salt's outputters write      pure: values in, text out
-//! ```
+//! The file name in `argv[0]` selects the command. Each command has a module for its flags, prompts
+//! and exit codes, and talks to the masters through the same [`Session`] as `saltern` does. The
+//! module [`form`] formats values as Salt's outputters do, without any I/O.
 //!
-//! Nothing is configured here: the masters are those of `SALTERN_SERVER` and its companions, or the
-//! socket of this machine. `ops/docs/reference/differences-from-salt.md` lists the intended
-//! differences from Salt. The tests read that page: our output equals each transcript of stock Salt
-//! byte for byte, unless the page gives a replacement. A flag of Salt that means nothing here is
-//! refused with the reason out of [`UnsupportedFlag`], never ignored.
+//! These commands have no configuration file. They use the masters in `SALTERN_SERVER` and the
+//! related variables, or else the socket of this machine's master. A Salt flag that Saltern does
+//! not support is never ignored. It is rejected with the explanation in its [`UnsupportedFlag`].
 //!
-//! **It refuses** to be more than the five: a Salt command has no words of its own.
+//! `ops/docs/reference/differences-from-salt.md` lists the intended differences from Salt. The
+//! tests read that page: the output must equal each transcript of stock Salt byte for byte, unless
+//! the page gives a replacement.
+//!
+//! This module emulates only these five programs, and adds no commands of its own to them.
 
 pub mod form;
 mod salt;
@@ -35,24 +34,24 @@ use std::sync::Arc;
 /// One of Salt's programs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SaltCommand {
-    /// Runs functions on minions.
+    /// `salt`, which runs functions on minions.
     Salt,
-    /// Decides over keys.
+    /// `salt-key`, which lists, accepts, rejects and deletes minion keys.
     SaltKey,
-    /// Runs what concerns the masters.
+    /// `salt-run`, which runs runners: functions that concern the masters.
     SaltRun,
-    /// Runs a function on this machine.
+    /// `salt-call`, which runs a function on this machine.
     SaltCall,
-    /// Copies files to minions.
+    /// `salt-cp`, which copies files to minions.
     SaltCp,
 }
 
 impl SaltCommand {
-    /// All of them.
+    /// All Salt programs that Saltern emulates.
     pub const ALL: [Self; 5] =
         [Self::Salt, Self::SaltKey, Self::SaltRun, Self::SaltCall, Self::SaltCp];
 
-    /// The name that it is called by.
+    /// Returns the program's file name, such as `salt-key`.
     pub fn name(self) -> &'static str {
         match self {
             Self::Salt => "salt",
@@ -63,7 +62,8 @@ impl SaltCommand {
         }
     }
 
-    /// Salt's flags that mean nothing here.
+    /// Returns the flags of this Salt program that Saltern does not support, apart from those that
+    /// no program supports.
     pub fn refused(self) -> &'static [UnsupportedFlag] {
         match self {
             Self::Salt => salt::REFUSED,
@@ -74,11 +74,11 @@ impl SaltCommand {
         }
     }
 
-    /// How its command line is read.
+    /// Returns the clap definition of the program's command line.
     pub fn command(self) -> clap::Command {
         match self {
             Self::Salt => salt::Arguments::command(),
-            // There -l is the list.
+            // In `salt-key`, `-l` means `--list`, so `--log-level` loses its short form.
             Self::SaltKey => salt_key::Arguments::command()
                 .mut_arg("log_level", |argument| argument.short(clap::builder::Resettable::Reset)),
             Self::SaltRun => salt_run::Arguments::command(),
@@ -88,16 +88,16 @@ impl SaltCommand {
     }
 }
 
-/// A flag of Salt that means nothing here.
+/// A Salt flag that Saltern does not support, with advice for the user.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct UnsupportedFlag {
-    /// How it is written: the short form, the long one.
+    /// All spellings of the flag, and of related flags that get the same advice.
     pub flags: &'static [&'static str],
-    /// Why not, and what to do instead.
+    /// The reason why the flag is unsupported, or the alternative to use.
     pub instead: &'static str,
 }
 
-/// Flags that all of Salt's programs take and none of ours.
+/// The flags that all of Salt's programs accept and that Saltern supports in none of them.
 pub const REFUSED_BY_ALL: &[UnsupportedFlag] = &[
     UnsupportedFlag {
         flags: &["-c", "--config-dir", "--saltfile"],
@@ -121,16 +121,17 @@ pub const REFUSED_BY_ALL: &[UnsupportedFlag] = &[
     UnsupportedFlag { flags: &["--config-dump"], instead: "use saltern config get" },
 ];
 
-/// Which Salt command a program called `argument` has: its file name decides.
-pub fn of(argument: &str) -> Option<SaltCommand> {
-    let name = Path::new(argument).file_name()?.to_str()?;
+/// Returns the Salt program that the file name in `program_path` (usually `argv[0]`) denotes, or
+/// `None` for any other name.
+pub fn of(program_path: &str) -> Option<SaltCommand> {
+    let name = Path::new(program_path).file_name()?.to_str()?;
     SaltCommand::ALL.into_iter().find(|salt_command| salt_command.name() == name)
 }
 
 /// Options that Salt's programs have in common.
 #[derive(Debug, Clone, clap::Args)]
 pub struct Common {
-    /// How the result is written
+    /// The output format
     #[arg(
         long = "out",
         visible_alias = "output",
@@ -138,7 +139,7 @@ pub struct Common {
         help_heading = "Output Options"
     )]
     pub out: Option<form::Outputter>,
-    /// Indent by so many; negative: one line
+    /// Indent JSON by this many spaces; a negative number prints it on one line
     #[arg(
         long,
         visible_alias = "output-indent",
@@ -155,7 +156,7 @@ pub struct Common {
         help_heading = "Output Options"
     )]
     pub out_file: Option<std::path::PathBuf>,
-    /// Append to that file
+    /// Append to the --out-file instead of overwriting it
     #[arg(
         long,
         visible_alias = "output-file-append",
@@ -163,13 +164,13 @@ pub struct Common {
         help_heading = "Output Options"
     )]
     pub out_file_append: bool,
-    /// How the returns of state runs are shown.
+    /// Options for displaying the returns of state runs.
     #[command(flatten)]
     pub states: crate::output::highstate::Highstate,
-    /// No colours
+    /// Do not use colours
     #[arg(long, visible_alias = "no-colour", help_heading = "Output Options")]
     pub no_color: bool,
-    /// Colours also where there is no terminal
+    /// Use colours even if the output is not a terminal
     #[arg(
         long,
         visible_alias = "force-colour",
@@ -177,39 +178,43 @@ pub struct Common {
         help_heading = "Output Options"
     )]
     pub force_color: bool,
-    /// With info, salt-call names each state as it begins; the other programs log nothing
+    /// The log level. At info, salt-call names each state as it begins; the other programs log
+    /// nothing
     #[arg(short, long, value_name = "LEVEL", help_heading = "Logging Options")]
     pub log_level: Option<String>,
-    /// Taken for the sake of scripts: this program logs nothing
+    /// Accepted for compatibility with scripts, and ignored
     #[arg(long, value_name = "FILE", help_heading = "Logging Options")]
     pub log_file: Option<String>,
-    /// Taken for the sake of scripts: this program logs nothing
+    /// Accepted for compatibility with scripts, and ignored
     #[arg(long, value_name = "LEVEL", help_heading = "Logging Options")]
     pub log_file_level: Option<String>,
 }
 
 impl Common {
-    /// Whether standard output is to be one JSON document and nothing else.
+    /// Returns whether standard output must contain a single JSON document and nothing else.
     fn is_json(&self) -> bool {
         self.out == Some(form::Outputter::Json)
     }
 
-    /// Prints words for people: among the data as Salt does, unless that is JSON.
-    fn say(&self, words: &str, session: &mut Session) -> std::io::Result<()> {
+    /// Prints a message for the operator. It goes to standard output as in Salt, or to standard
+    /// error if the output format is JSON.
+    fn say(&self, message: &str, session: &mut Session) -> std::io::Result<()> {
         if self.is_json() {
-            session.screen.note(words)
+            session.screen.note(message)
         } else {
-            session.screen.data(&format!("{words}\n"))
+            session.screen.data(&format!("{message}\n"))
         }
     }
 
-    /// Prints the JSON document, if one is wanted, of a command that otherwise prints words only.
+    /// Prints `value` if the output format is JSON, and otherwise nothing. Commands that normally
+    /// print only messages use this to produce a JSON document.
     fn document(&self, value: &saltern_wire::Value, session: &mut Session) -> std::io::Result<()> {
         if self.is_json() { session.screen.data(&self.form().value(value)) } else { Ok(()) }
     }
 
-    /// How values are written.
+    /// Returns the output format that these options select.
     pub fn form(&self) -> form::Form {
+        // Without `--out`, or with `--out=highstate`, state runs get the highstate layout.
         let other = self.out.filter(|out| *out != form::Outputter::Highstate);
         form::Form {
             outputter: other.unwrap_or_default(),
@@ -218,13 +223,15 @@ impl Common {
         }
     }
 
-    /// The terminal, or the file that stands for stdout.
+    /// Returns the screen for the command's output, which writes to `--out-file` if that is given
+    /// and otherwise to standard output. Fails with `Input` if the file cannot be opened.
     fn screen(&self) -> Result<Screen, CliError> {
         let when = match (self.no_color, self.force_color) {
             (true, _) => ColorWhen::Never,
             (_, true) => ColorWhen::Always,
             (false, false) => ColorWhen::Auto,
         };
+
         let Some(path) = &self.out_file else { return Ok(Screen::standard(Format::Nested, when)) };
         let mut options = std::fs::OpenOptions::new();
         options
@@ -232,12 +239,12 @@ impl Common {
             .write(true)
             .append(self.out_file_append)
             .truncate(!self.out_file_append);
-        let input = |error: std::io::Error| CliError::Input {
+        let input_error = |error: std::io::Error| CliError::Input {
             path: path.clone(),
             cause: error.to_string(),
         };
 
-        let file = options.open(path).map_err(input)?;
+        let file = options.open(path).map_err(input_error)?;
         Ok(Screen::new(
             Box::new(file),
             Box::new(std::io::stderr()),
@@ -248,7 +255,8 @@ impl Common {
     }
 }
 
-/// The options of masters as the environment gives them.
+/// An empty `saltern` command line, which is parsed only to read the global options from their
+/// environment variables.
 #[derive(Debug, Parser)]
 #[command(name = "saltern")]
 struct Surroundings {
@@ -256,15 +264,16 @@ struct Surroundings {
     global: Global,
 }
 
-/// A session with the masters that the environment names.
+/// Creates a session with the masters that the environment variables name.
 fn session(common: &Common, entropy: Arc<dyn Entropy>) -> Result<Session, CliError> {
-    let read = Surroundings::try_parse_from(["saltern"]);
+    let parsed = Surroundings::try_parse_from(["saltern"]);
     let Surroundings { global } =
-        read.map_err(|error| CliError::Usage(error.to_string().trim_end().to_owned()))?;
+        parsed.map_err(|error| CliError::Usage(error.to_string().trim_end().to_owned()))?;
     Ok(Session::new(global.client(entropy)?, common.screen()?))
 }
 
-/// Carries out a command line and gives the process's exit code.
+/// Parses and runs the command line of a Salt program. Prints any error and returns the process's
+/// exit code.
 pub async fn main(
     salt_command: SaltCommand,
     arguments: Vec<OsString>,
@@ -275,7 +284,7 @@ pub async fn main(
         Err(error) => return complain(salt_command, &error),
     };
 
-    let end = match salt_command {
+    let result = match salt_command {
         SaltCommand::Salt => run(&matches, entropy, salt::run).await,
         SaltCommand::SaltKey => run(&matches, entropy, salt_key::run).await,
         SaltCommand::SaltRun => run(&matches, entropy, salt_run::run).await,
@@ -283,29 +292,31 @@ pub async fn main(
         SaltCommand::SaltCall => salt_call::run(&matches).await,
     };
 
-    end.unwrap_or_else(|error| {
+    result.unwrap_or_else(|error| {
         let code = error.exit_code();
         if code != EXIT_PIPE {
-            // If stderr is gone as well, the exit code is all there is to say it with.
+            // If stderr is closed as well, only the exit code can report the error.
             let _ = Screen::standard(Format::Nested, ColorWhen::Auto).error(&error.to_string());
         }
         code
     })
 }
 
-/// Reads the arguments and carries them out in a session of their own.
+/// Converts `matches` into the program's argument type, creates a session, and runs `program` with
+/// both. Returns its exit code.
 async fn run<A: FromArgMatches + AsRef<Common>>(
     matches: &clap::ArgMatches,
     entropy: Arc<dyn Entropy>,
-    verb: impl AsyncFnOnce(A, &mut Session) -> Result<u8, CliError>,
+    program: impl AsyncFnOnce(A, &mut Session) -> Result<u8, CliError>,
 ) -> Result<u8, CliError> {
     let arguments =
         A::from_arg_matches(matches).map_err(|error| CliError::Usage(error.to_string()))?;
     let mut session = session(arguments.as_ref(), entropy)?;
-    verb(arguments, &mut session).await
+    program(arguments, &mut session).await
 }
 
-/// Prints what is wrong with a command line; a flag of Salt's is named with what to do instead.
+/// Prints a command-line error, or the help or version text, and returns the exit code. For an
+/// unsupported Salt flag, prints the alternative to use.
 fn complain(salt_command: SaltCommand, error: &clap::Error) -> u8 {
     if error.kind() == ErrorKind::UnknownArgument
         && let Some(ContextValue::String(flag)) = error.get(ContextKind::InvalidArg)
@@ -315,12 +326,13 @@ fn complain(salt_command: SaltCommand, error: &clap::Error) -> u8 {
         return EXIT_USAGE;
     }
 
-    // Nothing is left to tell if the terminal is gone.
+    // If the terminal is gone, there is nowhere to report a write error.
     let _ = error.print();
     if error.use_stderr() { EXIT_USAGE } else { 0 }
 }
 
-/// The reason why a flag of Salt's is refused.
+/// Returns the explanation for `flag` if it is an unsupported flag of this Salt program, and
+/// otherwise `None`. A `=VALUE` suffix is ignored.
 pub fn refused(salt_command: SaltCommand, flag: &str) -> Option<&'static UnsupportedFlag> {
     let flag = flag.split('=').next().unwrap_or(flag);
     salt_command

@@ -1,9 +1,10 @@
-//! `salt TARGET FUNCTION …`: flags and words of Salt's own program; [`super::form`] writes the
-//! values.
+//! `salt TARGET FUNCTION …`: the flags and messages of Salt's main program. [`super::form`] formats
+//! the returned values.
 //!
-//! A job is submitted, followed and accounted for as [`crate::cli`] does it. Only a minion that has
-//! not answered at the end of `--timeout`, and may still be running it, is waited for longer: Salt
-//! asks those minions with `saltutil.find_job`, the truth knows it without asking.
+//! A job is submitted and followed as in `saltern run`. The difference is that a minion that has
+//! not returned after `--timeout`, but may still be running the job, is waited for longer. Salt
+//! finds these minions with `saltutil.find_job`. Saltern reads the job's progress from the cluster
+//! and does not query the minions.
 
 use super::form::{Form, Outputter};
 use super::{Common, UnsupportedFlag};
@@ -20,7 +21,7 @@ use serde_json::json;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// Salt's flags that mean nothing here.
+/// The flags of `salt` that Saltern does not support.
 pub const REFUSED: &[UnsupportedFlag] = &[
     UnsupportedFlag {
         flags: &["-P", "--grain-pcre", "-N", "--nodegroup", "-S", "--ipcidr", "-R", "--range"],
@@ -70,7 +71,7 @@ pub const REFUSED: &[UnsupportedFlag] = &[
     },
 ];
 
-/// What the program takes.
+/// The arguments of `salt`.
 #[derive(Debug, Clone, clap::Parser)]
 #[command(
     name = "salt",
@@ -84,23 +85,23 @@ pub const REFUSED: &[UnsupportedFlag] = &[
                   purpose: /usr/share/doc/saltern/differences-from-salt.md"
 )]
 pub struct Arguments {
-    /// For whom: a glob over minion ids, or as the target options say
+    /// The minions: a glob over minion ids, or the kind of expression that a target option selects
     #[arg(value_name = "target")]
     expression: String,
-    /// What to run: module.function
+    /// The function to run, as module.function
     function: String,
-    /// Its arguments; NAME=VALUE passes one by name
+    /// The arguments of the function; NAME=VALUE passes a keyword argument
     arguments: Vec<String>,
     /// TARGET is a regular expression over ids
     #[arg(short = 'E', long = "pcre", group = "kind", help_heading = "Target Options")]
     regex: bool,
-    /// TARGET is a list of ids, separated by commas or blanks
+    /// TARGET is a list of ids, separated by commas or spaces
     #[arg(short = 'L', long = "list", group = "kind", help_heading = "Target Options")]
     list: bool,
     /// TARGET is GRAIN:GLOB
     #[arg(short = 'G', long = "grain", group = "kind", help_heading = "Target Options")]
     grain: bool,
-    /// TARGET is words: G@ E@ L@ I@ J@ and globs, joined by and, or, not, ( )
+    /// TARGET is a compound expression: G@ E@ L@ I@ J@ terms and globs, joined by and, or, not, ( )
     #[arg(short = 'C', long = "compound", group = "kind", help_heading = "Target Options")]
     compound: bool,
     /// TARGET is KEY:GLOB over the pillar, for example role:web
@@ -109,8 +110,15 @@ pub struct Arguments {
     /// TARGET is KEY:REGEX over the pillar
     #[arg(short = 'J', long = "pillar-pcre", group = "kind", help_heading = "Target Options")]
     pillar_regex: bool,
-    /// Seconds without a return after which who does not run the job is not waited for any more
-    #[arg(short, long, value_name = "TIMEOUT", default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..=PATIENCE_S_MAX))]
+    /// Stop waiting after this many seconds without a return, unless a minion is still running the
+    /// job
+    #[arg(
+        short,
+        long,
+        value_name = "TIMEOUT",
+        default_value_t = 5,
+        value_parser = clap::value_parser!(u64).range(1..=PATIENCE_S_MAX)
+    )]
     timeout: u64,
     /// Print all returns together at the end
     #[arg(short, long = "static")]
@@ -118,28 +126,29 @@ pub struct Arguments {
     /// Print the job's id and do not wait
     #[arg(long = "async")]
     no_wait: bool,
-    /// End a batch at the first minion that fails
+    /// Stop the batch as soon as a minion fails
     #[arg(long)]
     failhard: bool,
-    /// Run it on so many of the targeted minions, drawn at random
+    /// Run on only this many of the targeted minions, chosen at random
     #[arg(long, value_name = "SUBSET", value_parser = clap::value_parser!(u32).range(1..))]
     subset: Option<u32>,
     /// Print the job's id first
     #[arg(short, long)]
     verbose: bool,
-    /// Say nothing of minions that do not return
+    /// Leave minions that do not return out of the results
     #[arg(long)]
     hide_timeout: bool,
-    /// Say of minions that do not return: the default
+    /// List minions that do not return among the results; this is the default
     #[arg(long, conflicts_with = "hide_timeout")]
     show_timeout: bool,
     /// Print the job's id first
     #[arg(long)]
     show_jid: bool,
-    /// Give it to so many minions at a time: a number, or a part of them such as 10%
+    /// Run on this many minions at a time: a number, or a percentage such as 10%
     #[arg(short, long, value_name = "BATCH", visible_alias = "batch-size")]
     batch: Option<BatchSize>,
-    /// Seconds that a minion's place in the batch stays empty after its return
+    /// Wait this many seconds after a minion returns before giving its slot in the batch to the
+    /// next
     #[arg(long, value_name = "BATCH_WAIT")]
     batch_wait: Option<f64>,
     /// Print a summary at the end
@@ -156,18 +165,26 @@ impl AsRef<Common> for Arguments {
 }
 
 impl Arguments {
+    /// Builds the target from the expression and the target options. Fails with `Usage` if it is
+    /// invalid.
     fn target(&self) -> Result<Target, CliError> {
-        let kind = match (self.regex, self.list, self.grain, self.compound) {
-            _ if self.pillar => TargetKind::Pillar,
-            _ if self.pillar_regex => TargetKind::PillarRegex,
-            (true, ..) => TargetKind::Regex,
-            (_, true, ..) => TargetKind::List,
-            (_, _, true, _) => TargetKind::Grain,
-            (_, _, _, true) => TargetKind::Compound,
-            (false, false, false, false) => TargetKind::Glob,
+        let kind = if self.pillar {
+            TargetKind::Pillar
+        } else if self.pillar_regex {
+            TargetKind::PillarRegex
+        } else if self.regex {
+            TargetKind::Regex
+        } else if self.list {
+            TargetKind::List
+        } else if self.grain {
+            TargetKind::Grain
+        } else if self.compound {
+            TargetKind::Compound
+        } else {
+            TargetKind::Glob
         };
 
-        // Salt's lists may have blanks between the names.
+        // Salt also allows spaces between the ids of a list. The API expects commas.
         let names = || {
             self.expression
                 .split([',', ' '])
@@ -184,12 +201,15 @@ impl Arguments {
         }
     }
 
+    /// Builds the request body that submits the job. Fails if the target or `--batch-wait` is
+    /// invalid.
     fn submit(&self) -> Result<Submit, CliError> {
         let wait_s = self.batch_wait.unwrap_or(0.0);
         let wait = Duration::try_from_secs_f64(wait_s).map_err(|_| {
             CliError::Usage(format!("--batch-wait {wait_s} is not a time: give seconds, 0 or more"))
         })?;
         let wait_ms = cast::millis(wait);
+
         Ok(Submit {
             target: self.target()?,
             function: self.function.clone(),
@@ -211,11 +231,18 @@ impl Arguments {
     }
 }
 
-/// Carries it out.
+/// Runs `salt`: submits the job and, unless `--async` is given, prints its returns.
+///
+/// Returns the exit code: 0 if all minions succeeded, 1 if some failed, 2 if none matched, and 3 if
+/// some did not return.
+///
+/// Fails if the arguments are invalid, a request fails, or output cannot be written.
 pub async fn run(mut arguments: Arguments, session: &mut Session) -> Result<u8, CliError> {
+    // JSON output must be a single document, so it implies `--static`.
     arguments.at_end |= arguments.common.is_json();
+
     let submit = arguments.submit()?;
-    let answer = match session.client.post("/v1/jobs", &submit).await.map_err(CliError::from) {
+    let response = match session.client.post("/v1/jobs", &submit).await.map_err(CliError::from) {
         Err(error) if error.refusal() == Some(ApiErrorCode::NoMatch) => {
             arguments.common.say(
                 "No minions matched the target. No command was sent, no jid was assigned.",
@@ -229,13 +256,14 @@ pub async fn run(mut arguments: Arguments, session: &mut Session) -> Result<u8, 
         outcome => outcome?,
     };
 
-    let submitted: Submitted = session.fresh(answer)?;
+    let submitted: Submitted = session.fresh(response)?;
     let jid = submitted.jid;
-    let ended = attend(&arguments, submitted, session).await;
-    ended.inspect_err(|_| lookup::name_job(jid, "salt-run jobs.lookup_jid", session))
+    let result = attend(&arguments, submitted, session).await;
+    result.inspect_err(|_| lookup::name_job(jid, "salt-run jobs.lookup_jid", session))
 }
 
-/// Everything after the submission.
+/// Waits for the submitted job, prints its results and returns the exit code. With `--async`,
+/// prints only the job id.
 async fn attend(
     arguments: &Arguments,
     submitted: Submitted,
@@ -259,13 +287,18 @@ async fn attend(
     let mut tally = Tally::new(arguments.function.clone(), submitted);
     let followed =
         follow(arguments, Duration::from_secs(arguments.timeout), &mut tally, session).await;
-    let Some(broken_off) = followed.transpose() else { return report(arguments, &tally, session) };
+    let Some(interruption) = followed.transpose() else {
+        return report(arguments, &tally, session);
+    };
+
+    // A signal or an error ended the wait early. With `--static`, nothing has been printed yet, so
+    // print the returns received so far.
     if arguments.at_end {
         tally.handle_silence("it was not waited for");
         session.screen.data(&arguments.paper().together(&tally))?;
     }
 
-    let code = broken_off?;
+    let code = interruption?;
     session.screen.note(&format!(
         "\n\
          Exiting gracefully on Ctrl-c\n\
@@ -278,32 +311,39 @@ async fn attend(
     Ok(code)
 }
 
-/// Follows the job to its end, or until no missing minion runs it any more; the code to end with if
-/// it was not waited for.
+/// Follows the job and prints its returns. Stops when the job is done, or when `timeout` passes
+/// without news and no missing minion is running the job.
+///
+/// Returns the exit code if a signal interrupted the wait, and otherwise `None`.
 async fn follow(
     arguments: &Arguments,
-    patience: Duration,
+    timeout: Duration,
     tally: &mut Tally,
     session: &mut Session,
 ) -> Result<Option<u8>, CliError> {
-    let paper = arguments.paper();
-    let mut follow = Follow::new(tally.jid, patience);
-    let mut called = BTreeSet::new();
+    let renderer = arguments.paper();
+    let mut follow = Follow::new(tally.jid, timeout);
+
+    // Like Salt, announce each minion of a batch once, before its return.
+    let mut announced = BTreeSet::new();
     loop {
         match follow.next(tally, session).await? {
             Happened::Step(Step::Returned(minion)) => {
-                if arguments.batch.is_some() && !arguments.at_end && called.insert(minion.clone()) {
-                    session.screen.data(&paper.turn(std::slice::from_ref(&minion)))?;
+                if arguments.batch.is_some()
+                    && !arguments.at_end
+                    && announced.insert(minion.clone())
+                {
+                    session.screen.data(&renderer.turn(std::slice::from_ref(&minion)))?;
                 }
                 show_return(&minion, arguments, tally, session)?;
             }
-            Happened::Step(Step::Batch(stands)) => {
-                let turns = turns(&mut called, tally, session).await?;
-                if !turns.is_empty() && !arguments.at_end {
-                    session.screen.data(&paper.turn(&turns))?;
+            Happened::Step(Step::Batch(progress)) => {
+                let started = turns(&mut announced, tally, session).await?;
+                if !started.is_empty() && !arguments.at_end {
+                    session.screen.data(&renderer.turn(&started))?;
                 }
                 if arguments.verbose {
-                    session.screen.note(&batch::line(&stands))?;
+                    session.screen.note(&batch::line(&progress))?;
                 }
             }
             Happened::Step(Step::GivenUp(_) | Step::Nothing) | Happened::Broken(_) => {}
@@ -325,13 +365,15 @@ async fn follow(
     }
 }
 
-/// Whether it may be running the job: Salt would find it with `saltutil.find_job`, and wait.
+/// Returns whether a missing minion is not offline and is running the job or is queued for it in a
+/// batch. Salt would find a running minion with `saltutil.find_job` and keep waiting.
 fn is_running(missing: &Missing) -> bool {
-    let away = matches!(missing.presence, Some(Presence::Disconnected | Presence::Unknown));
-    matches!(missing.state, Progress::Accepted | Progress::Held) && !away
+    let offline = matches!(missing.presence, Some(Presence::Disconnected | Presence::Unknown));
+    matches!(missing.state, Progress::Accepted | Progress::Held) && !offline
 }
 
-/// Asks for the whole job, and takes in and shows what no event has told.
+/// Fetches the job from a master, and records and prints the returns that the event stream did not
+/// deliver.
 async fn look_up(
     arguments: &Arguments,
     tally: &mut Tally,
@@ -343,45 +385,51 @@ async fn look_up(
     Ok(())
 }
 
-/// Whose turn has come since it was asked last. Who has returned already is called beside its
+/// Returns the minions that have been given a slot in the batch and are not in `announced` yet, and
+/// adds them to it.
+///
+/// Minions that have already returned are not included. They are announced together with their
 /// return.
 async fn turns(
-    called: &mut BTreeSet<MinionId>,
+    announced: &mut BTreeSet<MinionId>,
     tally: &Tally,
     session: &mut Session,
 ) -> Result<Vec<MinionId>, CliError> {
-    let mut at_work = lookup::outline(tally.jid, session).await?.missing;
-    at_work.retain(|missing| {
+    let mut started = lookup::outline(tally.jid, session).await?.missing;
+    started.retain(|missing| {
         !matches!(missing.state, Progress::Held | Progress::Skipped | Progress::Killed)
     });
-    Ok(at_work
+    Ok(started
         .into_iter()
         .map(|missing| missing.minion)
-        .filter(|minion| called.insert(minion.clone()))
+        .filter(|minion| announced.insert(minion.clone()))
         .collect())
 }
 
+/// Prints the return of `minion` immediately, unless `--static` defers all output to the end.
 fn show_return(
     minion: &MinionId,
     arguments: &Arguments,
     tally: &Tally,
     session: &mut Session,
 ) -> Result<(), CliError> {
-    let Some(view) = tally.returns().get(minion).filter(|_| !arguments.at_end) else {
+    let Some(view) = tally.returns().get(minion) else { return Ok(()) };
+    if arguments.at_end {
         return Ok(());
-    };
+    }
     Ok(session.screen.data(&arguments.paper().returned(tally.jid, minion, view))?)
 }
 
-/// What comes when the waiting is over; the exit code.
+/// Prints the final output after the wait: the results not printed yet, the summary and error
+/// messages. Returns the exit code.
 fn report(arguments: &Arguments, tally: &Tally, session: &mut Session) -> Result<u8, CliError> {
-    let paper = arguments.paper();
+    let renderer = arguments.paper();
     let missing = tally.missing();
     if arguments.at_end {
-        session.screen.data(&paper.together(tally))?;
+        session.screen.data(&renderer.together(tally))?;
     } else {
         session.screen.data(
-            &missing.iter().map(|missing| paper.missing(tally.jid, missing)).collect::<String>(),
+            &missing.iter().map(|missing| renderer.missing(tally.jid, missing)).collect::<String>(),
         )?;
     }
 
@@ -392,7 +440,8 @@ fn report(arguments: &Arguments, tally: &Tally, session: &mut Session) -> Result
         session.screen.error("Minions returned with non-zero exit code")?;
     }
 
-    if !missing.is_empty() && (!paper.tells_missing || arguments.at_end) {
+    // Name the missing minions on standard error if the results may not have listed them.
+    if !missing.is_empty() && (!renderer.tells_missing || arguments.at_end) {
         let names: Vec<String> = missing
             .iter()
             .map(|missing| format!("{} ({})", missing.minion, missing.reason))
@@ -408,16 +457,18 @@ fn report(arguments: &Arguments, tally: &Tally, session: &mut Session) -> Result
     Ok(tally.exit_code())
 }
 
-/// What stands on the paper: pure, so that transcripts can be compared with it.
+/// A formatter for the output of `salt`. It does no I/O, so that its output can be compared with
+/// transcripts of stock Salt.
 struct Paper {
     form: Form,
-    /// Returns are shown as Salt's batches show them.
+    /// Whether returns are shown as in Salt's batch mode, with the job id and the retcode.
     batch: bool,
-    /// Minions that do not return are named among the data.
+    /// Whether minions that did not return are listed among the results.
     tells_missing: bool,
 }
 
 impl Paper {
+    /// Formats the return of one minion.
     fn returned(&self, jid: JobId, minion: &MinionId, view: &ReturnView) -> String {
         if !self.batch {
             return self.form.entry(minion.as_str(), &view.value, !view.success);
@@ -430,7 +481,8 @@ impl Paper {
         self.form.value(&map.into())
     }
 
-    /// Whose turn has come, in a batch.
+    /// Formats Salt's `Executing run on […]` line for minions that start in a batch. The result is
+    /// empty for outputters other than nested.
     fn turn(&self, minions: &[MinionId]) -> String {
         if self.form.outputter != Outputter::Nested {
             return String::new();
@@ -439,6 +491,8 @@ impl Paper {
         format!("\nExecuting run on {}\n\n", saltern_wire::value::repr(&names))
     }
 
+    /// Formats the entry for a minion that did not return. The result is empty with
+    /// `--hide-timeout`.
     fn missing(&self, jid: JobId, missing: &Missing) -> String {
         if !self.tells_missing {
             return String::new();
@@ -446,7 +500,8 @@ impl Paper {
         self.form.entry(missing.minion.as_str(), &missing_text(jid, missing).into(), true)
     }
 
-    /// Everything at the end. JSON and its like hold what returned and nothing else, as Salt's do.
+    /// Formats all results as one document, for `--static`. Only the nested format includes missing
+    /// minions. JSON and the other formats contain only the returns, as in Salt.
     fn together(&self, tally: &Tally) -> String {
         let mut map: Map = tally
             .returns()
@@ -464,18 +519,19 @@ impl Paper {
     }
 }
 
-/// Salt's words about a minion that did not return, and why.
+/// Returns Salt's message for a minion that did not return, followed by the reason. If the minion
+/// may still return, adds a hint on how to look the job up later.
 fn missing_text(jid: JobId, missing: &Missing) -> String {
-    let word = if missing.presence == Some(Presence::Disconnected) {
+    let label = if missing.presence == Some(Presence::Disconnected) {
         "Not connected"
     } else {
         "No response"
     };
 
-    let first = format!("Minion did not return. [{word}]\nWhy: {}", missing.reason);
+    let message = format!("Minion did not return. [{label}]\nWhy: {}", missing.reason);
     match missing.state {
         Progress::Waiting | Progress::Accepted | Progress::Held => format!(
-            "{first}\n\
+            "{message}\n\
              The minions may not have all finished running and any remaining minions will return \
              upon completion. To look up the return data for this job later, \
              run the following command:\n\n\
@@ -489,6 +545,6 @@ fn missing_text(jid: JobId, missing: &Missing) -> String {
         | Progress::Cancelled
         | Progress::Skipped
         | Progress::Superseded
-        | Progress::Killed => first,
+        | Progress::Killed => message,
     }
 }

@@ -1,8 +1,8 @@
-//! `salt-call FUNCTION …`: runs a function on this machine, through the program `saltern-minion`
-//! that is installed on it.
+//! `salt-call FUNCTION …`: runs a function on this machine, by invoking the installed
+//! `saltern-minion` program.
 //!
-//! Files, pillar and the mine come through the running minion from its master, or with `--local`
-//! from this host.
+//! Files, pillar and mine data come from the master, through the running minion. With `--local`
+//! they come from this host.
 
 use super::{Common, UnsupportedFlag};
 use crate::cli::CliError;
@@ -12,7 +12,7 @@ use saltern_wire::Value;
 use std::path::PathBuf;
 use std::process::Stdio;
 
-/// Salt's flags that mean nothing here.
+/// The flags of `salt-call` that Saltern does not support.
 pub const REFUSED: &[UnsupportedFlag] = &[
     UnsupportedFlag { flags: &["-g", "--grains"], instead: "run the function grains.items" },
     UnsupportedFlag {
@@ -38,7 +38,7 @@ pub const REFUSED: &[UnsupportedFlag] = &[
     },
 ];
 
-/// What the program takes.
+/// The arguments of `salt-call`.
 #[derive(Debug, Clone, clap::Parser)]
 #[command(
     name = "salt-call",
@@ -49,11 +49,11 @@ pub const REFUSED: &[UnsupportedFlag] = &[
     after_help = "Example:\n  salt-call grains.item os osrelease --out=json"
 )]
 pub struct Arguments {
-    /// What to run: module.function
+    /// The function to run, as module.function
     function: String,
-    /// Its arguments; NAME=VALUE passes one by name
+    /// The arguments of the function; NAME=VALUE passes a keyword argument
     arguments: Vec<String>,
-    /// Ask no master: use file_roots and pillar_roots of this host
+    /// Do not contact a master; use this host's file_roots and pillar_roots
     #[arg(long)]
     local: bool,
     /// This machine's minion id
@@ -65,18 +65,24 @@ pub struct Arguments {
     /// A directory of the pillar tree; may be repeated [default: pillar_roots, else /srv/pillar]
     #[arg(long, value_name = "DIR")]
     pillar_root: Vec<PathBuf>,
-    /// End with the function's own retcode instead of 1 where it fails
+    /// If the function fails, exit with its retcode instead of 1
     #[arg(long)]
     retcode_passthrough: bool,
     #[command(flatten)]
     common: Common,
 }
 
-/// Carries it out.
+/// Runs `salt-call` by invoking `saltern-minion call`, and prints the result in the format that
+/// `--out` selects. Returns the exit code of `saltern-minion`.
+///
+/// Fails if `saltern-minion` cannot be started, it succeeds but prints invalid JSON, or output
+/// cannot be written.
 pub async fn run(matches: &clap::ArgMatches) -> Result<u8, CliError> {
     let arguments =
         Arguments::from_arg_matches(matches).map_err(|error| CliError::Usage(error.to_string()))?;
     let mut screen = arguments.common.screen()?;
+
+    // Translate Salt's flags into a command line for `saltern-minion call`.
     let program = minion_program();
     let mut command = tokio::process::Command::new(&program);
     command.arg("call").args(["--output", "json"]);
@@ -96,7 +102,7 @@ pub async fn run(matches: &clap::ArgMatches) -> Result<u8, CliError> {
     command.arg("--").arg(&arguments.function).args(&arguments.arguments);
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::inherit());
 
-    // `output` would take stderr away from the operator.
+    // `Command::output` is avoided because it would capture stderr, which the operator must see.
     let output = async { command.spawn()?.wait_with_output().await }.await.map_err(|error| {
         let cause =
             format!("{error}; salt-call needs the program saltern-minion (package saltern-minion)");
@@ -114,7 +120,7 @@ pub async fn run(matches: &clap::ArgMatches) -> Result<u8, CliError> {
             &value["local"],
             code != 0,
         ))?,
-        // It has said on stderr what is wrong.
+        // `saltern-minion` has already printed the error to stderr.
         Err(_) if code != 0 => {}
         Err(error) => {
             let cause = format!(
@@ -127,7 +133,7 @@ pub async fn run(matches: &clap::ArgMatches) -> Result<u8, CliError> {
     Ok(code)
 }
 
-/// The minion's word for a level of Salt's log.
+/// Converts a Salt log level into the name that `saltern-minion --log-level` accepts.
 fn log_level(level: Option<&str>) -> &'static str {
     match level {
         Some("quiet") => "off",

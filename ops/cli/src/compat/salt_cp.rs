@@ -1,10 +1,11 @@
-//! `salt-cp TARGET SOURCE… DEST`: files of this machine go to minions, in jobs of
-//! `cp.recv_chunked`.
+//! `salt-cp TARGET SOURCE… DEST`: copies files from this machine to minions, as a series of
+//! `cp.recv_chunked` jobs with one chunk each.
 //!
-//! **Invariants.** The target is resolved once, and a minion that missed a part gets no later one.
-//! A file appears whole or not at all.
+//! The target is resolved only for the first job. A minion that fails or misses a chunk gets no
+//! later chunk. A file appears on a minion either complete or not at all.
 //!
-//! **It refuses** large files: as in Salt, the content is in the jobs, and masters keep those.
+//! This command does not copy large files. As in Salt, the content travels inside the jobs, and the
+//! masters store those.
 
 use super::{Common, UnsupportedFlag};
 use crate::cli::follow::{Follow, Happened, PATIENCE_S_MAX};
@@ -25,19 +26,21 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// Bytes in one job: as base64, and with the longest target, they fit it.
+/// The number of file bytes in one job. Encoded as base64, they fit into a job even with the
+/// longest possible target.
 const CHUNK_BYTES: usize = 120 * 1024;
 
-/// Most bytes of one command.
+/// The maximum total number of bytes that one command copies.
 const BYTES_MAX: u64 = 16 << 20;
 
-/// What each file or directory counts for at least: it takes a job.
+/// The minimum number of bytes that each file or directory counts towards [`BYTES_MAX`], because
+/// each needs a job of its own.
 const ENTRY_BYTES: u64 = 16 << 10;
 
-/// Salt's flags that mean nothing here.
+/// The flags of `salt-cp` that Saltern does not support.
 pub const REFUSED: &[UnsupportedFlag] = &[];
 
-/// What the program takes.
+/// The arguments of `salt-cp`.
 #[derive(Debug, Clone, clap::Parser)]
 #[command(
     name = "salt-cp",
@@ -48,13 +51,13 @@ pub const REFUSED: &[UnsupportedFlag] = &[];
                   All who may read jobs can read what is copied."
 )]
 pub struct Arguments {
-    /// For whom: a glob over minion ids, or as the target options say
+    /// The minions: a glob over minion ids, or the kind of expression that a target option selects
     #[arg(value_name = "target")]
     expression: String,
-    /// Files or directories of this machine
+    /// The files or directories to copy from this machine
     #[arg(required = true, num_args = 1.., value_name = "SOURCE")]
     sources: Vec<PathBuf>,
-    /// A file or directory of the minions
+    /// The destination file or directory on the minions
     dest: String,
     /// TARGET is a regular expression over ids
     #[arg(short = 'E', long = "pcre", group = "kind", help_heading = "Target Options")]
@@ -71,11 +74,16 @@ pub struct Arguments {
     /// A file or directory outside the sources that links may lead to; repeatable
     #[arg(long, value_name = "PATH")]
     link_target: Vec<PathBuf>,
-    /// Taken for the sake of scripts: nothing is compressed
+    /// Accepted for compatibility with scripts; nothing is ever compressed
     #[arg(short, long)]
     no_compression: bool,
-    /// Seconds to wait for a minion, for each part
-    #[arg(short, long, default_value_t = 15, value_parser = clap::value_parser!(u64).range(1..=PATIENCE_S_MAX))]
+    /// The number of seconds to wait for a minion, for each chunk
+    #[arg(
+        short,
+        long,
+        default_value_t = 15,
+        value_parser = clap::value_parser!(u64).range(1..=PATIENCE_S_MAX)
+    )]
     timeout: u64,
     #[command(flatten)]
     common: Common,
@@ -87,20 +95,27 @@ impl AsRef<Common> for Arguments {
     }
 }
 
-/// The keyword arguments of all jobs, in order.
+/// The `cp.recv_chunked` jobs that make up one copy: one for each directory and for each chunk of a
+/// file.
 #[derive(Default)]
 struct Parts {
+    /// The keyword arguments of each job, in the order of sending.
     keywords: Vec<Value>,
+    /// The total size so far, which is limited to [`BYTES_MAX`].
     bytes: u64,
+    /// Whether the copies get the permission bits of their sources.
     with_modes: bool,
 }
 
 impl Parts {
+    /// Reads all sources and splits them into jobs. Fails with `Input` if a source is unreadable or
+    /// has a forbidden link, or if the total is too large.
     fn of(arguments: &Arguments) -> Result<Self, CliError> {
         let mut parts = Self { with_modes: arguments.chunked, ..Self::default() };
         let links =
             crate::cli::files::links(arguments.sources.clone(), arguments.link_target.clone())?;
         for source in &arguments.sources {
+            // As with `cp`, a source keeps its name if the destination is meant as a directory.
             let mut dest = PathBuf::from(&arguments.dest);
             if arguments.sources.len() > 1 || source.is_dir() || arguments.dest.ends_with('/') {
                 dest.extend(source.file_name());
@@ -117,17 +132,21 @@ impl Parts {
         Ok(parts)
     }
 
-    /// Adds `source`, which lies at `inside` in the directory of `boundary`.
+    /// Adds the jobs that copy the file or directory `source` to `dest`, recursively.
+    ///
+    /// `boundary` limits where symbolic links may lead, and `relative_path` is the path of `source`
+    /// below the boundary's root. Fails if the source is unreadable or is a special file, or if the
+    /// total size exceeds the limit.
     fn add(
         &mut self,
         boundary: &Boundary<'_>,
         source: &Path,
-        inside: &Path,
+        relative_path: &Path,
         dest: &Path,
     ) -> io::Result<()> {
-        let file = boundary.open(inside)?;
-        let found = file.metadata()?;
-        self.bytes += found.len().max(ENTRY_BYTES);
+        let file = boundary.open(relative_path)?;
+        let metadata = file.metadata()?;
+        self.bytes += metadata.len().max(ENTRY_BYTES);
 
         if self.bytes > BYTES_MAX {
             let remedy = "put it into the state tree, and run cp.get_file or cp.get_dir";
@@ -136,15 +155,20 @@ impl Parts {
             )));
         }
 
-        if found.is_dir() {
+        if metadata.is_dir() {
             self.keywords.push(json!({ "dest": dest.to_string_lossy() }));
-            let add = |name: std::ffi::OsString| {
-                self.add(boundary, &source.join(&name), &inside.join(&name), &dest.join(&name))
-            };
-            return boundary.names(inside)?.into_iter().try_for_each(add);
+            for name in boundary.names(relative_path)? {
+                self.add(
+                    boundary,
+                    &source.join(&name),
+                    &relative_path.join(&name),
+                    &dest.join(&name),
+                )?;
+            }
+            return Ok(());
         }
 
-        if !found.is_file() {
+        if !metadata.is_file() {
             return Err(io::Error::other(format!(
                 "{} is neither a file nor a directory",
                 source.display()
@@ -154,6 +178,8 @@ impl Parts {
         let mut content = Vec::new();
         file.take(BYTES_MAX).read_to_end(&mut content)?;
 
+        // An empty file still gets one chunk. The last chunk carries the checksum of the whole
+        // file.
         for start in (0..content.len().max(1)).step_by(CHUNK_BYTES) {
             let end = content.len().min(start + CHUNK_BYTES);
             self.keywords.push(json!({
@@ -161,7 +187,7 @@ impl Parts {
                 "name": source.file_name().unwrap_or_default().to_string_lossy(),
                 "chunk": BASE64_STANDARD.encode(&content[start..end]),
                 "append": start > 0,
-                "mode": self.with_modes.then_some(found.mode() & 0o777),
+                "mode": self.with_modes.then_some(metadata.mode() & 0o777),
                 "sha256": (end == content.len()).then(|| hex::encode(Sha256::digest(&content))),
             }));
         }
@@ -170,7 +196,10 @@ impl Parts {
     }
 }
 
-/// Carries it out.
+/// Runs `salt-cp`: sends the chunks one job at a time, and prints each minion's combined result.
+/// Returns the highest exit code of the jobs, or that of an interrupting signal.
+///
+/// Fails if a source cannot be read, a request fails, or output cannot be written.
 pub async fn run(arguments: Arguments, session: &mut Session) -> Result<u8, CliError> {
     let kinds = [
         (arguments.regex, TargetKind::Regex),
@@ -191,6 +220,7 @@ pub async fn run(arguments: Arguments, session: &mut Session) -> Result<u8, CliE
             Err(interrupted) => return Ok(interrupted),
         };
 
+        // Merge the results of this chunk into each minion's overall result.
         for (minion, view) in tally.returns() {
             match (results.entry(minion.clone()).or_default(), &view.value) {
                 (Value::Object(copied), Value::Object(more)) => copied.extend(more.clone()),
@@ -206,24 +236,27 @@ pub async fn run(arguments: Arguments, session: &mut Session) -> Result<u8, CliE
         }
 
         code = code.max(tally.exit_code());
-        let going_on: Vec<&str> = tally
+
+        // Only the minions that received this chunk get the next one.
+        let succeeded: Vec<&str> = tally
             .returns()
             .iter()
             .filter(|(_, view)| view.success)
             .map(|(id, _)| id.as_str())
             .collect();
-        if going_on.is_empty() {
+        if succeeded.is_empty() {
             break;
         }
 
-        target = Target { kind: TargetKind::List, expression: going_on.join(",") };
+        target = Target { kind: TargetKind::List, expression: succeeded.join(",") };
     }
 
     session.screen.data(&arguments.common.form().value(&json!(results)))?;
     Ok(code)
 }
 
-/// Runs the job of one part; the inner error is the exit code after Ctrl-C.
+/// Submits the `cp.recv_chunked` job for one chunk, waits for it and returns its results. Returns
+/// `Ok(Err(exit_code))` if a signal interrupts the wait.
 async fn send(
     target: &Target,
     keywords: &Value,
@@ -236,8 +269,8 @@ async fn send(
         ..jobs::job(target.kind, &target.expression, "cp.recv_chunked", &[])
     };
 
-    let answer = session.client.post("/v1/jobs", &submit).await?;
-    let mut tally = Tally::new(submit.function, session.fresh(answer)?);
+    let response = session.client.post("/v1/jobs", &submit).await?;
+    let mut tally = Tally::new(submit.function, session.fresh(response)?);
     let mut follow = Follow::new(tally.jid, Duration::from_secs(timeout_s));
     loop {
         match follow.next(&mut tally, session).await? {

@@ -1,8 +1,9 @@
-//! `salt-key`: Salt's flags over the keys of the cluster. A decision made here holds on every
-//! master.
+//! `salt-key`: manages the cluster's minion keys with Salt's flags. A change applies to all
+//! masters.
 //!
-//! A decision first says which keys it is about and asks, as Salt's does; if stdin is not a
-//! terminal it is refused without `--yes`, where Salt would read the end of its input as a yes.
+//! Before it accepts, rejects or deletes keys, the command lists them and asks for confirmation, as
+//! Salt does. If standard input is not a terminal, it requires `--yes`. Salt would treat the end of
+//! its input as a yes.
 
 use super::form::Outputter;
 use super::{Common, UnsupportedFlag};
@@ -15,7 +16,7 @@ use saltern_wire::target::glob::Glob;
 use saltern_wire::{Map, Value};
 use serde_json::json;
 
-/// Salt's flags that mean nothing here.
+/// The flags of `salt-key` that Saltern does not support.
 pub const REFUSED: &[UnsupportedFlag] = &[
     UnsupportedFlag {
         flags: &["-p", "--print", "-P", "--print-all"],
@@ -48,7 +49,7 @@ pub const REFUSED: &[UnsupportedFlag] = &[
     },
 ];
 
-/// What the program takes.
+/// The arguments of `salt-key`.
 #[derive(Debug, Clone, clap::Parser)]
 #[command(
     name = "salt-key",
@@ -87,7 +88,7 @@ pub struct Arguments {
     /// Print all fingerprints
     #[arg(short = 'F', long, group = "verb", help_heading = "Actions")]
     finger_all: bool,
-    /// Also take keys that are decided already
+    /// Also include keys that are already accepted or rejected
     #[arg(long, help_heading = "Actions")]
     include_all: bool,
     /// Also reject accepted keys
@@ -96,13 +97,13 @@ pub struct Arguments {
     /// Also accept rejected keys
     #[arg(long, help_heading = "Actions")]
     include_rejected: bool,
-    /// Also take denied keys
+    /// Also include denied keys
     #[arg(long, help_heading = "Actions")]
     include_denied: bool,
-    /// Do not ask
+    /// Do not ask for confirmation
     #[arg(short, long)]
     yes: bool,
-    /// Say nothing
+    /// Print only errors
     #[arg(short, long)]
     quiet: bool,
     #[command(flatten)]
@@ -115,35 +116,36 @@ impl AsRef<Common> for Arguments {
     }
 }
 
-/// What a list holds.
+/// The category of keys that `--list` shows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 enum Listing {
     /// Accepted keys
     #[value(name = "acc", alias = "accepted")]
     Accepted,
-    /// Keys that wait
+    /// Keys that are waiting to be accepted
     #[value(name = "pre", alias = "un", alias = "unaccepted")]
     Pending,
-    /// Second keys for an id
+    /// Keys presented for an id that already has another key
     #[value(name = "den", alias = "denied")]
     Denied,
     /// Rejected keys
     #[value(name = "rej", alias = "rejected")]
     Rejected,
-    /// All
+    /// All keys
     All,
 }
 
-/// A section of a list, in Salt's order.
+/// One section of the key list, which holds the keys in one state.
 struct Section {
     listing: Listing,
     state: KeyState,
     heading: &'static str,
-    /// Its name in documents.
+    /// The section's key in JSON and other structured output.
     name: &'static str,
     style: Style,
 }
 
+/// The sections of the key list, in Salt's order.
 const SECTIONS: [Section; 4] = [
     section(Listing::Accepted, KeyState::Accepted, "Accepted Keys:", "minions", TEXT),
     section(Listing::Denied, KeyState::Denied, "Denied Keys:", "minions_denied", DENIED),
@@ -161,7 +163,7 @@ const fn section(
     Section { listing, state, heading, name, style }
 }
 
-/// Which decision.
+/// The change that `salt-key` makes to the selected keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Verb {
     Accept,
@@ -170,6 +172,7 @@ enum Verb {
 }
 
 impl Verb {
+    /// Returns the API route that performs this action.
     fn path(self) -> &'static str {
         match self {
             Self::Accept => "/v1/keys/accept",
@@ -187,9 +190,14 @@ impl Verb {
     }
 }
 
-/// Carries it out.
+/// Runs `salt-key`, which lists keys or accepts, rejects or deletes them.
+///
+/// Returns the exit code: `EXIT_NO_MATCH` if a glob matches no key, 1 if some key could not be
+/// changed, and otherwise 0.
+///
+/// Fails if a request fails, the operator declines, or output cannot be written.
 pub async fn run(arguments: Arguments, session: &mut Session) -> Result<u8, CliError> {
-    let verb = if arguments.accept.is_some() || arguments.accept_all {
+    let action = if arguments.accept.is_some() || arguments.accept_all {
         Some(Verb::Accept)
     } else if arguments.reject.is_some() || arguments.reject_all {
         Some(Verb::Reject)
@@ -200,54 +208,59 @@ pub async fn run(arguments: Arguments, session: &mut Session) -> Result<u8, CliE
     };
 
     let keys: Vec<KeyView> = {
-        let answer = session.client.get("/v1/keys", "").await?;
-        session.fresh(answer)?
+        let response = session.client.get("/v1/keys", "").await?;
+        session.fresh(response)?
     };
-    match verb {
-        Some(verb) => decide(verb, &arguments, &keys, session).await,
+    match action {
+        Some(action) => decide(action, &arguments, &keys, session).await,
         None => list(&arguments, &keys, session),
     }
 }
 
-/// `-l`, `-L`, `-f`, `-F`.
+/// Prints the keys by section, for `-l` and `-L`, or with their fingerprints, for `-f` and `-F`.
+///
+/// Returns the exit code `EXIT_NO_MATCH` if the glob of `-f` matches no key, and otherwise 0.
 fn list(arguments: &Arguments, keys: &[KeyView], session: &mut Session) -> Result<u8, CliError> {
-    let finger = arguments.finger_all || arguments.finger.is_some();
+    let with_fingerprints = arguments.finger_all || arguments.finger.is_some();
     let glob = arguments.finger.as_ref().map(|glob| Glob::new(glob));
-    let wanted =
+    let matches_glob =
         |key: &&KeyView| glob.as_ref().is_none_or(|glob| glob.matches(key.minion.as_str()));
     let only = arguments.list.filter(|listing| *listing != Listing::All);
     let sections =
         SECTIONS.iter().filter(|section| only.is_none_or(|only| only == section.listing));
 
+    // Build both the nested text and the structured document. `--out` selects one below.
     let mut text = String::new();
     let mut document = Map::new();
     let mut found = false;
     for section in sections {
-        let mine: Vec<&KeyView> =
-            keys.iter().filter(|key| key.state == section.state).filter(wanted).collect();
-        found |= !mine.is_empty();
+        let section_keys: Vec<&KeyView> =
+            keys.iter().filter(|key| key.state == section.state).filter(matches_glob).collect();
+        found |= !section_keys.is_empty();
 
-        // Salt's lists name empty sections, its fingerprints do not.
-        if !finger || !mine.is_empty() {
+        // Salt prints the headings of empty sections in key lists, but not in fingerprint lists.
+        if !with_fingerprints || !section_keys.is_empty() {
             text += &format!("{}\n", style::paint(section.style, section.heading));
         }
 
-        for key in &mine {
-            let finger = if finger { format!(":  {}", colons(key)) } else { String::new() };
-            text +=
-                &format!("{}\n", style::paint(section.style, &format!("{}{finger}", key.minion)));
+        for key in &section_keys {
+            let suffix =
+                if with_fingerprints { format!(":  {}", colons(key)) } else { String::new() };
+            let line = format!("{}{suffix}", key.minion);
+            text += &format!("{}\n", style::paint(section.style, &line));
         }
 
-        let shown: Value = if finger {
-            mine.iter()
+        let section_value: Value = if with_fingerprints {
+            section_keys
+                .iter()
                 .map(|key| (key.minion.to_string(), Value::from(colons(key))))
                 .collect::<Map>()
                 .into()
         } else {
-            mine.iter().map(|key| Value::from(key.minion.as_str())).collect()
+            section_keys.iter().map(|key| Value::from(key.minion.as_str())).collect()
         };
 
-        document.insert(section.name.into(), shown);
+        document.insert(section.name.into(), section_value);
     }
 
     if glob.is_some() && !found {
@@ -266,23 +279,28 @@ fn list(arguments: &Arguments, keys: &[KeyView], session: &mut Session) -> Resul
     Ok(0)
 }
 
-/// A fingerprint as Salt writes it.
+/// Formats a key's fingerprint as Salt does, in hexadecimal pairs separated by colons.
 fn colons(key: &KeyView) -> String {
     let digits: Vec<char> = key.fingerprint.to_string().chars().collect();
     digits.chunks(2).map(|pair| pair.iter().collect::<String>()).collect::<Vec<_>>().join(":")
 }
 
-fn no_match(glob: &str, what: &str) -> String {
-    format!("The key glob '{glob}' does not match any {what}.")
+/// Returns Salt's message for a glob that matches none of the keys that `description` names.
+fn no_match(glob: &str, description: &str) -> String {
+    format!("The key glob '{glob}' does not match any {description}.")
 }
 
+/// Accepts, rejects or deletes those of `keys` that the arguments select, after confirmation.
+///
+/// Returns the exit code: `EXIT_NO_MATCH` if a glob other than `*` selects no key, 1 if some key
+/// could not be changed, and otherwise 0.
 async fn decide(
-    verb: Verb,
+    action: Verb,
     arguments: &Arguments,
     keys: &[KeyView],
     session: &mut Session,
 ) -> Result<u8, CliError> {
-    let pattern = match verb {
+    let pattern = match action {
         Verb::Accept => &arguments.accept,
         Verb::Reject => &arguments.reject,
         Verb::Delete => &arguments.delete,
@@ -290,42 +308,45 @@ async fn decide(
     let pattern = pattern.as_deref().unwrap_or("*");
     let glob = Glob::new(pattern);
 
-    let includes = |state: KeyState| match (verb, state) {
+    // Accepting and rejecting apply only to pending keys, unless an `--include` flag adds more.
+    let includes = |state: KeyState| match (action, state) {
         (Verb::Delete, _) | (_, KeyState::Pending) => true,
         (Verb::Accept, KeyState::Accepted) | (Verb::Reject, KeyState::Rejected) => false,
         (_, KeyState::Accepted) => arguments.include_all || arguments.include_accepted,
         (_, KeyState::Rejected) => arguments.include_all || arguments.include_rejected,
-        // A denied key may be a stranger's: it has to be asked for.
+        // A denied key may belong to an impostor, so `--include-all` does not cover it.
         (_, KeyState::Denied) => arguments.include_denied,
     };
 
-    let taken: Vec<&KeyView> = keys
+    let selected: Vec<&KeyView> = keys
         .iter()
         .filter(|key| glob.matches(key.minion.as_str()) && includes(key.state))
         .collect();
 
-    if taken.is_empty() {
-        let what = if verb == Verb::Delete {
+    if selected.is_empty() {
+        let description = if action == Verb::Delete {
             "accepted, unaccepted or rejected keys"
         } else {
             "unaccepted keys"
         };
-        arguments.common.say(&no_match(pattern, what), session)?;
-        arguments.common.document(&json!({ verb.done(): [] }), session)?;
+        arguments.common.say(&no_match(pattern, description), session)?;
+        arguments.common.document(&json!({ action.done(): [] }), session)?;
         return Ok(if pattern == "*" { 0 } else { EXIT_NO_MATCH });
     }
 
+    // Show the selected keys and have the operator confirm them.
     if !arguments.quiet {
-        arguments.common.say(question(verb, &taken).trim_end(), session)?;
+        arguments.common.say(question(action, &selected).trim_end(), session)?;
     }
     if !arguments.yes {
-        session.confirm(&format!("{} keys would be {}.", taken.len(), verb.done()))?;
+        session.confirm(&format!("{} keys would be {}.", selected.len(), action.done()))?;
     }
 
+    // Change the keys. A key that is ambiguous or has changed meanwhile is reported and skipped.
     let mut code = 0;
     let mut decided = Vec::new();
-    for key in taken {
-        if verb == Verb::Accept
+    for key in selected {
+        if action == Verb::Accept
             && keys.iter().filter(|other| other.minion == key.minion).count() > 1
         {
             let id = &key.minion;
@@ -338,25 +359,26 @@ async fn decide(
             continue;
         }
 
-        // One by one by id and fingerprint: what was shown is what is decided, whichever minion
-        // enrols meanwhile.
+        // Select each key by id and fingerprint, so that only the keys that were shown are changed,
+        // even if other minions enrol in the meantime.
         let select = KeySelection::Key {
             minion: key.minion.clone(),
             fingerprint: key.fingerprint.to_string(),
         };
         let body = KeyDecision {
             select,
-            include_decided: verb != Verb::Delete && key.state != KeyState::Pending,
+            include_decided: action != Verb::Delete && key.state != KeyState::Pending,
         };
 
-        match session.client.post(verb.path(), &body).await.map_err(CliError::from) {
-            Ok(answer) => {
-                let changes: KeyChanges = session.fresh(answer)?;
-                for key in changes.changed.iter().filter(|_| !arguments.quiet) {
-                    let minion = style::paint(KEY, key.minion.as_str());
-                    arguments
-                        .common
-                        .say(&format!("Key for minion {minion} {}.", verb.done()), session)?;
+        match session.client.post(action.path(), &body).await.map_err(CliError::from) {
+            Ok(response) => {
+                let changes: KeyChanges = session.fresh(response)?;
+                if !arguments.quiet {
+                    for key in &changes.changed {
+                        let minion = style::paint(KEY, key.minion.as_str());
+                        let message = format!("Key for minion {minion} {}.", action.done());
+                        arguments.common.say(&message, session)?;
+                    }
                 }
                 decided.extend(changes.changed.into_iter().map(|key| key.minion));
             }
@@ -373,21 +395,21 @@ async fn decide(
         }
     }
 
-    arguments.common.document(&json!({ verb.done(): decided }), session)?;
+    arguments.common.document(&json!({ action.done(): decided }), session)?;
     Ok(code)
 }
 
-/// Which keys are meant, by section.
-fn question(verb: Verb, taken: &[&KeyView]) -> String {
-    let mut text = format!("The following keys are going to be {}:\n", verb.done());
+/// Returns the text that lists, by section, the keys that are about to be changed.
+fn question(action: Verb, selected: &[&KeyView]) -> String {
+    let mut text = format!("The following keys are going to be {}:\n", action.done());
     for section in &SECTIONS {
-        let mine: Vec<&&KeyView> = taken.iter().filter(|key| key.state == section.state).collect();
-        if !mine.is_empty() {
+        let section_keys: Vec<&&KeyView> =
+            selected.iter().filter(|key| key.state == section.state).collect();
+        if !section_keys.is_empty() {
             text += &format!("{}\n", style::paint(section.style, section.heading));
-            text.extend(
-                mine.iter()
-                    .map(|key| format!("{}\n", style::paint(section.style, key.minion.as_str()))),
-            );
+            for key in section_keys {
+                text += &format!("{}\n", style::paint(section.style, key.minion.as_str()));
+            }
         }
     }
     text

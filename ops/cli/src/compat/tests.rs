@@ -1,12 +1,13 @@
-//! The command lines of Salt's programs, and the file that says where ours differ.
+//! Tests of the command lines of the Salt-compatible programs, and of the page that documents their
+//! differences from Salt.
 
 use super::*;
 
 const DIFFERENCES: &str = include_str!("../../../docs/reference/differences-from-salt.md");
 
 fn parse(line: &str) -> Result<clap::ArgMatches, clap::Error> {
-    let words: Vec<&str> = line.split(' ').collect();
-    of(words[0]).expect("a Salt command").command().try_get_matches_from(words)
+    let arguments: Vec<&str> = line.split(' ').collect();
+    of(arguments[0]).expect("a Salt command").command().try_get_matches_from(arguments)
 }
 
 #[test]
@@ -69,6 +70,7 @@ fn what_salts_operators_type_is_taken() {
         parse(line).unwrap_or_else(|error| panic!("{line}: {error}"));
     }
 
+    // These lines lack an argument, combine conflicting flags, or have an invalid value.
     for line in [
         "salt *",
         "salt -G -E x test.ping",
@@ -83,7 +85,7 @@ fn what_salts_operators_type_is_taken() {
 
 #[test]
 fn a_flag_of_salts_that_means_nothing_is_named_with_what_to_do() {
-    for (line, flag, part) in [
+    for (line, flag, expected_advice) in [
         ("salt --return=mysql * test.ping", "--return", "jobs.lookup_jid"),
         ("salt -N group1 test.ping", "-N", "-G"),
         ("salt -c /etc/other * test.ping", "-c", "SALTERN_SERVER"),
@@ -100,7 +102,7 @@ fn a_flag_of_salts_that_means_nothing_is_named_with_what_to_do() {
         let refused =
             refused(salt_command, found).unwrap_or_else(|| panic!("{line}: {found} is not known"));
         assert!(
-            refused.flags.contains(&flag) && refused.instead.contains(part),
+            refused.flags.contains(&flag) && refused.instead.contains(expected_advice),
             "{line}: {refused:?}"
         );
     }
@@ -110,9 +112,9 @@ fn a_flag_of_salts_that_means_nothing_is_named_with_what_to_do() {
 fn no_flag_is_both_taken_and_refused() {
     for salt_command in SaltCommand::ALL {
         let command = salt_command.command();
-        let mut taken: Vec<String> = vec!["-h".into(), "--help".into(), "--version".into()];
+        let mut supported: Vec<String> = vec!["-h".into(), "--help".into(), "--version".into()];
         for argument in command.get_arguments() {
-            taken.extend(
+            supported.extend(
                 argument
                     .get_short_and_visible_aliases()
                     .unwrap_or_default()
@@ -120,7 +122,7 @@ fn no_flag_is_both_taken_and_refused() {
                     .map(|c| format!("-{c}")),
             );
 
-            taken.extend(
+            supported.extend(
                 argument
                     .get_long_and_visible_aliases()
                     .unwrap_or_default()
@@ -131,7 +133,7 @@ fn no_flag_is_both_taken_and_refused() {
 
         for flag in salt_command.refused().iter().flat_map(|refused| refused.flags) {
             assert!(
-                !taken.contains(&(*flag).to_owned()),
+                !supported.contains(&(*flag).to_owned()),
                 "{} takes {flag} and refuses it",
                 salt_command.name()
             );
@@ -139,9 +141,11 @@ fn no_flag_is_both_taken_and_refused() {
     }
 }
 
-/// Every flag that is refused stands in the file of differences, and no other.
+/// Checks that `differences-from-salt.md` lists exactly the flags that the programs reject as
+/// unsupported, with the same advice.
 #[test]
 fn the_file_of_differences_names_every_refused_flag() {
+    // Parse the page's table rows of the form ``| `PROGRAM FLAGS` | ADVICE |``.
     let listed: Vec<(String, String)> = DIFFERENCES
         .lines()
         .filter_map(|line| line.strip_prefix("| `")?.strip_suffix(" |"))
@@ -150,20 +154,21 @@ fn the_file_of_differences_names_every_refused_flag() {
         .map(|(flags, instead)| (flags.to_owned(), instead.to_owned()))
         .collect();
 
-    let mut wanted = Vec::new();
+    // Build the same rows from the code.
+    let mut expected = Vec::new();
     for (name, refused) in SaltCommand::ALL
         .iter()
-        .map(|one| (one.name(), one.refused()))
+        .map(|command| (command.name(), command.refused()))
         .chain([("all", REFUSED_BY_ALL)])
     {
-        wanted.extend(
-            refused
-                .iter()
-                .map(|one| (format!("{name} {}", one.flags.join(" ")), one.instead.to_owned())),
+        expected.extend(
+            refused.iter().map(|entry| {
+                (format!("{name} {}", entry.flags.join(" ")), entry.instead.to_owned())
+            }),
         );
     }
 
-    for row in &wanted {
+    for row in &expected {
         assert!(
             listed.contains(row),
             "differences-from-salt.md lacks: | `{}` | {} |",
@@ -174,7 +179,7 @@ fn the_file_of_differences_names_every_refused_flag() {
 
     for row in &listed {
         assert!(
-            wanted.contains(row),
+            expected.contains(row),
             "differences-from-salt.md names what is not refused: {row:?}"
         );
     }

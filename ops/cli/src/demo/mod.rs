@@ -1,17 +1,19 @@
-//! `saltern demo`: a whole cluster of real processes on this machine, from nothing, and the death
-//! of its leader.
+//! `saltern demo` starts a new cluster of real processes on this machine, shows some commands, and
+//! then kills the leader to show that no job is lost.
 //!
-//! ```text
-//!   fleet::bring_up  ▶  tour: keys, test.ping, cmd.run, a grain, the mine  ▶  states: push, plan
-//!                    ▶  storm: kill -9 of the leader in a burst of jobs, while the plan is applied  ▶  states: drift
-//!                    ▶  report: what each targeted minion returned, read from another master
-//! ```
+//! The demo has five steps:
 //!
-//! With `--rtt` the masters are as far from each other as regions are, and the tour is another one
-//! ([`regions`]).
+//! 1. Start the masters and minions.
+//! 2. Show keys, `test.ping`, `cmd.run`, targeting by grain, and the mine.
+//! 3. Push a state tree and make a plan.
+//! 4. Kill the leader with `kill -9` during a burst of jobs, while the plan is being applied.
+//! 5. Show drift detection, and report the returns that the surviving masters have stored.
 //!
-//! **It refuses** to embellish: everything it prints was answered by a master or counted on the
-//! disk, and its exit code is 0 only if every targeted minion returned exactly once per job.
+//! With `--rtt`, the traffic between the masters is delayed as if they were in different regions,
+//! and the demo shows the loss of a region instead (see [`regions`]).
+//!
+//! Every figure that the demo prints was reported by a master or counted on disk. The exit code is
+//! 0 only if every targeted minion returned exactly once per job.
 
 pub mod page;
 pub mod regions;
@@ -29,28 +31,31 @@ use saltern_pubsub::clock::SystemClock;
 use saltern_wire::io::Clock;
 use std::time::Duration;
 
-/// A demo that was told to stop at its end does so within this time of its start.
+/// The maximum time that starting the cluster and running the demo may take with `--once`.
 const ONCE_TIMEOUT: Duration = Duration::from_secs(48);
 
-/// The same for a demo over regions: elections take seconds there, and so does every join.
+/// The maximum time that the multi-region demo may take with `--once`. Between distant regions,
+/// every election and every join of a master takes seconds.
 const REGIONS_TIMEOUT: Duration = Duration::from_secs(100);
 
-/// What the demo may be told.
+/// The command-line arguments of `saltern demo`.
 #[derive(Debug, Clone, PartialEq, Eq, clap::Args)]
 #[command(after_help = "Example:\n  saltern demo --masters 3 --minions 8 --once\n  saltern demo \
                         --regions eu,us,ap --rtt 80,150,220 --once")]
 pub struct DemoArguments {
-    /// Masters to start
-    #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=9))]
+    /// Number of masters to start
+    #[arg(long, value_name = "N", default_value_t = 3)]
+    #[arg(value_parser = clap::value_parser!(u16).range(1..=9))]
     pub masters: u16,
-    /// Minions to start
-    #[arg(long, value_name = "N", default_value_t = 8, value_parser = clap::value_parser!(u16).range(1..=200))]
+    /// Number of minions to start
+    #[arg(long, value_name = "N", default_value_t = 8)]
+    #[arg(value_parser = clap::value_parser!(u16).range(1..=200))]
     pub minions: u16,
-    /// Region labels, given to the masters in turn
+    /// Region labels, assigned to the masters round-robin
     #[arg(long, value_name = "NAME,…", value_delimiter = ',', default_value = "eu,us,ap")]
     pub regions: Vec<String>,
-    /// Round trips between the regions in milliseconds, pair by pair: for eu,us,ap these are eu-us,
-    /// eu-ap, us-ap. Shows what the loss of a region means
+    /// Round-trip time in milliseconds for each pair of regions: for eu,us,ap the order is eu-us,
+    /// eu-ap, us-ap. With this option the demo shows the loss of a region
     #[arg(long, value_name = "MS,…", value_delimiter = ',')]
     pub rtt: Vec<u64>,
     /// Stop everything at the end instead of leaving the cluster running
@@ -58,7 +63,8 @@ pub struct DemoArguments {
     pub once: bool,
 }
 
-/// Where the demo gives its tour: stdout, or stderr when stdout is for the JSON document.
+/// The printer for the demo's narration. It writes to stdout, or to stderr if stdout is reserved
+/// for the JSON report.
 pub struct Voice {
     quiet_stdout: bool,
     spinner: Option<indicatif::ProgressBar>,
@@ -69,7 +75,7 @@ impl Voice {
         Self { quiet_stdout: !format.is_for_people(), spinner: None }
     }
 
-    /// Says one line.
+    /// Removes the spinner, if any, and prints one line.
     pub fn say(&mut self, line: &str) {
         self.hush();
         if self.quiet_stdout {
@@ -79,17 +85,18 @@ impl Voice {
         }
     }
 
-    /// Shows what is being waited for; on a terminal the line is replaced by the next.
-    pub fn wait(&mut self, what: &str) {
+    /// Shows what the demo is waiting for. On a terminal this is a spinner that the next output
+    /// replaces. Otherwise it is a line on stderr.
+    pub fn wait(&mut self, activity: &str) {
         let spinner = self.spinner.get_or_insert_with(|| {
             let spinner = indicatif::ProgressBar::new_spinner();
             spinner.enable_steady_tick(Duration::from_millis(100));
             spinner
         });
         if spinner.is_hidden() {
-            eprintln!("… {what}");
+            eprintln!("… {activity}");
         } else {
-            spinner.set_message(what.to_owned());
+            spinner.set_message(activity.to_owned());
         }
     }
 
@@ -100,64 +107,77 @@ impl Voice {
     }
 }
 
-/// Runs the demo and gives its exit code: 0 if every promise it shows was kept.
+/// Runs the demo and returns its exit code: 0 if all the guarantees that it demonstrates held, and
+/// 1 otherwise. Without `--once`, the cluster then keeps running until Ctrl-C.
+///
+/// Fails if the cluster cannot be started, a step of the demo fails, the demo is interrupted, or it
+/// times out with `--once`.
 pub async fn run(arguments: DemoArguments, format: Format) -> anyhow::Result<u8> {
     let dir = tempfile::Builder::new().prefix("saltern-demo-").tempdir()?;
     let clock = SystemClock::new();
-    let mut voice = Voice::new(format);
-    let shown = show(&arguments, dir.path(), &clock, &mut voice);
-    let patience = if arguments.rtt.is_empty() { ONCE_TIMEOUT } else { REGIONS_TIMEOUT };
-    let mut end = asked_to_end();
-    let (told, mut cluster) = tokio::select! {
-        shown = shown => shown?,
-        () = time_is_up(arguments.once, patience) => anyhow::bail!("the demo did not finish within {patience:?}; is the machine very busy?"),
-        _ = &mut end => anyhow::bail!("interrupted; everything it started is stopped"),
+    let mut narrator = Voice::new(format);
+
+    let demo = show(&arguments, dir.path(), &clock, &mut narrator);
+    let time_limit = if arguments.rtt.is_empty() { ONCE_TIMEOUT } else { REGIONS_TIMEOUT };
+    let mut interrupt = asked_to_end();
+    let (outcome, mut cluster) = tokio::select! {
+        result = demo => result?,
+        () = time_is_up(arguments.once, time_limit) => {
+            anyhow::bail!(
+                "the demo did not finish within {time_limit:?}; is the machine very busy?"
+            )
+        }
+        _ = &mut interrupt => anyhow::bail!("interrupted; everything it started is stopped"),
     };
 
-    let shown = page::sign_in(&cluster).await?;
+    // Check that signing in to the web UI works, then print the report with the UI's address.
+    let login = page::sign_in(&cluster).await?;
     if format.is_for_people() {
-        told.tell(&mut voice);
-        voice.say("");
-        voice.say(&format!("The web page, where signing in was just tried:  {}", shown.address));
-        voice.say(&format!("  token  {}", shown.token));
-        voice.say(
+        outcome.tell(&mut narrator);
+        narrator.say("");
+        narrator.say(&format!("The web page, where signing in was just tried:  {}", login.address));
+        narrator.say(&format!("  token  {}", login.token));
+        narrator.say(
             "  A browser warns once: it does not know the CA that this cluster made for itself.",
         );
     } else {
-        let mut told = serde_json::to_value(&told)?;
-        told["page"] = serde_json::to_value(&shown)?;
-        println!("{}", serde_json::to_string_pretty(&told)?);
+        let mut document = serde_json::to_value(&outcome)?;
+        document["page"] = serde_json::to_value(&login)?;
+        println!("{}", serde_json::to_string_pretty(&document)?);
     }
 
     if !arguments.once {
-        tour::how_to_go_on(&cluster, &mut voice);
-        end.await;
-        voice.say("stopping everything");
+        tour::how_to_go_on(&cluster, &mut narrator);
+        interrupt.await;
+        narrator.say("stopping everything");
     }
 
+    // Dropping the masters and minions stops their processes.
     cluster.fleet.masters.clear();
     cluster.fleet.minions.clear();
-    Ok(if told.kept() { 0 } else { 1 })
+    Ok(if outcome.kept() { 0 } else { 1 })
 }
 
-/// What came of it.
+/// The report of whichever variant of the demo was run.
 #[derive(Debug, serde::Serialize)]
 #[serde(untagged)]
+#[expect(clippy::large_enum_variant, reason = "the demo creates only one report")]
 enum Outcome {
-    /// The death of a leader.
+    /// The report on killing the leader during a burst of jobs.
     Storm(Report),
-    /// The loss of a region.
+    /// The report on killing all masters of the leader's region.
     Regions(regions::RegionsReport),
 }
 
 impl Outcome {
-    fn tell(&self, voice: &mut Voice) {
+    fn tell(&self, narrator: &mut Voice) {
         match self {
-            Self::Storm(report) => report.tell(voice),
-            Self::Regions(report) => report.tell(voice),
+            Self::Storm(report) => report.tell(narrator),
+            Self::Regions(report) => report.tell(narrator),
         }
     }
 
+    /// Returns whether all the guarantees that the demo checks held.
     fn kept(&self) -> bool {
         match self {
             Self::Storm(report) => report.kept(),
@@ -166,30 +186,35 @@ impl Outcome {
     }
 }
 
-async fn time_is_up(once: bool, within: Duration) {
-    if once { tokio::time::sleep(within).await } else { std::future::pending().await }
+/// Completes after `timeout` if `once` is set. Never completes otherwise.
+async fn time_is_up(once: bool, timeout: Duration) {
+    if once { tokio::time::sleep(timeout).await } else { std::future::pending().await }
 }
 
+/// Starts a cluster in `dir` and runs all steps of the demo on it. Returns the report and the
+/// cluster, which is still running.
 async fn show(
     arguments: &DemoArguments,
     dir: &std::path::Path,
     clock: &SystemClock,
-    voice: &mut Voice,
+    narrator: &mut Voice,
 ) -> anyhow::Result<(Outcome, Cluster)> {
     let started = clock.monotonic();
     let masters = usize::from(arguments.masters);
-    let far = match arguments.rtt.as_slice() {
+
+    // With `--rtt`, simulate the distances and choose a Raft timing profile that suits them.
+    let geography = match arguments.rtt.as_slice() {
         [] => None,
         rtt => Some(regions::distances(&arguments.regions, rtt, masters)?),
     };
 
     let master_extra =
-        far.as_ref().map(|(_, profile)| format!("profile: {profile}\n")).unwrap_or_default();
+        geography.as_ref().map(|(_, profile)| format!("profile: {profile}\n")).unwrap_or_default();
     let plan = Plan {
         masters,
         minions: usize::from(arguments.minions),
         regions: arguments.regions.clone(),
-        distances: far.as_ref().map(|(distances, _)| distances.clone()),
+        distances: geography.as_ref().map(|(distances, _)| distances.clone()),
         master_extra,
         dir: dir.to_path_buf(),
         minion_extra: "mine_functions:\n  network.ip_addrs: []\n".into(),
@@ -201,24 +226,26 @@ async fn show(
         ..Plan::default()
     };
 
-    voice.say(&format!(
+    narrator.say(&format!(
         "A cluster of {} masters and {} minions, in {}",
         plan.masters,
         plan.minions,
         dir.display()
     ));
 
-    let mut cluster = Cluster::bring_up(plan, &mut |what| voice.wait(what)).await?;
-    let up = clock.monotonic().saturating_sub(started);
-    voice.say(&format!("It is up after {:.1} s.", up.as_secs_f64()));
-    if far.is_some() {
-        let report = regions::tell(&mut cluster, clock, voice).await?;
+    let mut cluster = Cluster::bring_up(plan, &mut |step| narrator.wait(step)).await?;
+    let startup_time = clock.monotonic().saturating_sub(started);
+    narrator.say(&format!("It is up after {:.1} s.", startup_time.as_secs_f64()));
+
+    // The multi-region demo replaces the usual tour.
+    if geography.is_some() {
+        let report = regions::tell(&mut cluster, clock, narrator).await?;
         return Ok((Outcome::Regions(report), cluster));
     }
 
-    tour::tell(&mut cluster, voice).await?;
-    let mut states = states::States::plan(&cluster, voice).await?;
-    let report = storm::rage(&mut cluster, &mut states, clock, voice).await?;
-    states.finish(voice).await?;
+    tour::tell(&mut cluster, narrator).await?;
+    let mut states = states::States::plan(&cluster, narrator).await?;
+    let report = storm::rage(&mut cluster, &mut states, clock, narrator).await?;
+    states.finish(narrator).await?;
     Ok((Outcome::Storm(report), cluster))
 }

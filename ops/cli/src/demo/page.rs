@@ -1,4 +1,5 @@
-//! The web page of the demo's cluster: where it is, and a check that the printed token signs in.
+//! Finds the address of the demo cluster's web UI, and checks that the token that the demo prints
+//! can sign in there.
 
 use anyhow::{Context, ensure};
 use rustls::pki_types::ServerName;
@@ -10,23 +11,25 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
-/// How long one page may take.
+/// The timeout for one HTTP request to the web UI, including the connection.
 const PATIENCE: Duration = Duration::from_secs(15);
 
-/// Longest page that is read, in bytes.
+/// The maximum number of bytes that are read from one HTTP response.
 const PAGE_BYTES_MAX: u64 = 1024 * 1024;
 
-/// A page at which signing in succeeded.
+/// The address of a web UI and a token with which signing in succeeded.
 #[derive(Debug, Clone, serde::Serialize)]
 pub struct Shown {
-    /// Its address.
+    /// The URL of the web UI.
     pub address: String,
-    /// What to sign in with.
+    /// The API token to sign in with.
     pub token: String,
 }
 
-/// Signs in at the page of the first master that runs, as a browser would, and looks whether it is
-/// let in.
+/// Signs in to the web UI of the first running master, as a browser would, and checks that the
+/// start page loads. Returns the address and the token that were used.
+///
+/// Fails if no master is running, its token file cannot be read, or signing in does not work.
 pub async fn sign_in(cluster: &Cluster) -> anyhow::Result<Shown> {
     let running = cluster.fleet.masters.iter().find(|master| master.process.is_some());
     let master = running.context("no master runs")?;
@@ -36,6 +39,7 @@ pub async fn sign_in(cluster: &Cluster) -> anyhow::Result<Shown> {
         .trim()
         .to_owned();
 
+    // Submit the login form with the master's own token.
     let host = format!("{}:{}", master.address, cluster.fleet.ports().api);
     let form = format!("token={token}&to=/ui/");
     let post = format!(
@@ -50,13 +54,16 @@ pub async fn sign_in(cluster: &Cluster) -> anyhow::Result<Shown> {
         form.len()
     );
 
-    let entered = ask(cluster, &host, &post)
+    let login_response = ask(cluster, &host, &post)
         .await
         .with_context(|| format!("signing in at https://{host}/ui/"))?;
-    let cookie = entered.lines().filter_map(|line| line.strip_prefix("set-cookie: ")).next();
+
+    // Load the start page with the session cookie from the response.
+    let cookie = login_response.lines().find_map(|line| line.strip_prefix("set-cookie: "));
     let cookie = cookie.and_then(|cookie| cookie.split(';').next());
-    let cookie = cookie
-        .with_context(|| format!("https://{host}/ui/ does not take its own token: {entered}"))?;
+    let cookie = cookie.with_context(|| {
+        format!("https://{host}/ui/ does not take its own token: {login_response}")
+    })?;
     let get = format!(
         "GET /ui/ HTTP/1.1\r\nhost: {host}\r\ncookie: {cookie}\r\nconnection: close\r\n\r\n"
     );
@@ -70,18 +77,19 @@ pub async fn sign_in(cluster: &Cluster) -> anyhow::Result<Shown> {
     Ok(Shown { address: format!("https://{host}/ui/"), token })
 }
 
-/// One request, and all that is answered.
+/// Sends the raw HTTP `request` to `host` over TLS and returns the whole response, with its
+/// headers.
 async fn ask(cluster: &Cluster, host: &str, request: &str) -> anyhow::Result<String> {
-    let print = cluster.ca_fingerprint.parse()?;
-    let connector = TlsConnector::from(Arc::new(tls::client(&Trust::Fingerprint(print))?));
+    let fingerprint = cluster.ca_fingerprint.parse()?;
+    let connector = TlsConnector::from(Arc::new(tls::client(&Trust::Fingerprint(fingerprint))?));
     let name = host.rsplit_once(':').map_or(host, |(name, _)| name).to_owned();
     let exchange = async {
         let mut stream =
             connector.connect(ServerName::try_from(name)?, TcpStream::connect(host).await?).await?;
         stream.write_all(request.as_bytes()).await?;
-        let mut answer = Vec::new();
-        stream.take(PAGE_BYTES_MAX).read_to_end(&mut answer).await?;
-        anyhow::Ok(String::from_utf8_lossy(&answer).into_owned())
+        let mut response = Vec::new();
+        stream.take(PAGE_BYTES_MAX).read_to_end(&mut response).await?;
+        anyhow::Ok(String::from_utf8_lossy(&response).into_owned())
     };
 
     tokio::time::timeout(PATIENCE, exchange)

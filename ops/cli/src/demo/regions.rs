@@ -1,13 +1,15 @@
-//! `saltern demo --regions eu,us,ap --rtt 80,150,220`: one cluster over several regions, on one
-//! machine.
+//! The multi-region demo: `saltern demo --regions eu,us,ap --rtt 80,150,220`.
 //!
-//! ```text
-//!   fleet behind a relay ▶ who leads, how far, how long a write takes from each region ▶ forecast of losing the leader's region
-//!                        ▶ that region is killed ▶ what came: write gap, new leader, writes from each region ▶ report
-//! ```
+//! All masters run on this machine, behind a relay that delays the traffic between regions. The
+//! demo has four steps:
 //!
-//! **It refuses** to call a forecast true that was not: the gap that was measured stands beside the
-//! one that was foretold.
+//! 1. Show the leader, the round-trip times, and the latency of a write from each region.
+//! 2. Request a forecast for the loss of the leader's region.
+//! 3. Kill all masters of that region.
+//! 4. Measure how long writes paused, find the new leader, and measure write latency again.
+//!
+//! The report shows the measured pause next to the predicted one, and states plainly if the
+//! forecast was wrong.
 
 use super::Voice;
 use anyhow::Context;
@@ -23,16 +25,22 @@ use serde::Serialize;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Writes of a measurement: the middle of nine is not moved by two that met a busy moment.
+/// The number of writes in one latency measurement. The median of nine is not affected by two
+/// writes that were slowed by a busy machine.
 const WRITES: usize = 9;
 
-/// How long the masters may take to have measured every way.
+/// The maximum time to wait for the masters to measure the round-trip times of all their links.
 const MEASURED_WITHIN: Duration = Duration::from_secs(60);
 
-/// A machine that has other work may be so much later than what was foretold, in milliseconds.
+/// The number of milliseconds by which the pause in writes may exceed the forecast, to allow for a
+/// busy machine.
 const LATE_MS: u64 = 1_500;
 
-/// Regions with the distances between them, as the arguments say.
+/// Converts the `--regions` and `--rtt` arguments into the delays to simulate between regions, and
+/// the fastest Raft timing profile that tolerates them.
+///
+/// Fails unless there is one round-trip time per pair of regions, at least one master per region,
+/// and a profile that supports the longest round trip.
 pub fn distances(
     regions: &[String],
     round_trips_ms: &[u64],
@@ -52,9 +60,9 @@ pub fn distances(
 
     let longest_us = round_trips_ms.iter().max().copied().unwrap_or(0) * 1_000;
     let profile = Profile::fastest_for(longest_us).with_context(|| {
-        let most = Profile::Geo.round_trip_us_max() / 1_000;
+        let max_ms = Profile::Geo.round_trip_us_max() / 1_000;
         format!(
-            "--rtt: a round trip of {} ms is more than the {most} ms that any profile bears",
+            "--rtt: a round trip of {} ms is more than the {max_ms} ms that any profile bears",
             longest_us / 1_000
         )
     })?;
@@ -62,47 +70,53 @@ pub fn distances(
     Ok((distances, profile))
 }
 
-/// What was seen.
+/// The measurements of the multi-region demo, before and after the leader's region was killed.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct RegionsReport {
-    /// Regions, in the order of their masters.
+    /// The region of each master, in the order of the masters.
     pub regions: Vec<String>,
-    /// Raft's timing.
+    /// The Raft timing profile that the masters used.
     pub profile: Profile,
     /// The leader's region before the loss.
     pub leader_region: String,
-    /// Median time of a write through a master of each region, in milliseconds.
+    /// The median latency of a write through a master of each region, in milliseconds.
     pub write_ms: BTreeMap<String, f64>,
-    /// What was foretold of losing the leader's region.
+    /// The cluster's forecast for the loss of the leader's region.
     pub forecast: Forecast,
-    /// Longest time between two acknowledged writes around the loss, in milliseconds.
+    /// The longest time between two acknowledged writes around the loss of the region, in
+    /// milliseconds.
     pub write_gap_ms: f64,
-    /// The leader's region after it.
+    /// The region of the new leader, after the old leader's region was killed.
     pub leader_region_after: String,
-    /// Median time of a write through a master of each surviving region, in milliseconds.
+    /// The median latency of a write through a master of each surviving region, in milliseconds.
     pub write_ms_after: BTreeMap<String, f64>,
-    /// Load average of the machine over the last minute, when the report was made.
+    /// The machine's one-minute load average when the report was made.
     pub load: f64,
 }
 
 impl RegionsReport {
-    /// Whether what came is what was foretold: writes went on, after a pause that is no longer (but
-    /// for what a busy machine adds), under a leader that was among those named.
+    /// Returns whether the forecast came true. Writes must have resumed within the predicted time
+    /// (plus a tolerance for a busy machine), under a leader in another region that the forecast
+    /// named as a candidate.
     pub fn kept(&self) -> bool {
-        let Some((_, most)) = self.forecast.write_gap_ms else { return false };
-        let foretold =
-            self.forecast.after.candidates.iter().any(|one| one.region == self.leader_region_after);
-        self.write_gap_ms <= (most + LATE_MS) as f64
-            && foretold
+        let Some((_, max_gap_ms)) = self.forecast.write_gap_ms else { return false };
+        let leader_was_predicted = self
+            .forecast
+            .after
+            .candidates
+            .iter()
+            .any(|candidate| candidate.region == self.leader_region_after);
+        self.write_gap_ms <= (max_gap_ms + LATE_MS) as f64
+            && leader_was_predicted
             && self.leader_region_after != self.leader_region
     }
 
-    /// Tells it to people.
-    pub fn tell(&self, voice: &mut Voice) {
+    /// Prints the predicted and the measured pause in writes, and whether the forecast was right.
+    pub fn tell(&self, narrator: &mut Voice) {
         let (from, to) = self.forecast.write_gap_ms.unwrap_or_default();
-        voice.say("");
+        narrator.say("");
 
-        voice.say(&format!(
+        narrator.say(&format!(
             "Foretold: no writes for {:.1} to {:.1} s. Measured: {:.1} s. {} leads now. \
              Load {:.1}.",
             from as f64 / 1e3,
@@ -112,7 +126,7 @@ impl RegionsReport {
             self.load
         ));
 
-        voice.say(if self.kept() {
+        narrator.say(if self.kept() {
             "The forecast was true."
         } else {
             "THE FORECAST WAS WRONG: see the figures above."
@@ -120,48 +134,57 @@ impl RegionsReport {
     }
 }
 
-/// Gives the tour of a cluster over regions.
+/// Runs the multi-region demo on `cluster`. Measures write latency, kills all masters in the
+/// leader's region, and returns a report that compares the effect with the cluster's forecast.
+///
+/// Fails if the masters do not measure their links in time, the other regions would have no
+/// majority, or a request fails.
 pub async fn tell(
     cluster: &mut Cluster,
     clock: &(impl Clock + Clone),
-    voice: &mut Voice,
+    narrator: &mut Voice,
 ) -> anyhow::Result<RegionsReport> {
-    voice.wait("waiting until every link is measured");
+    // Show the leader, the distance to each master, and the write latency from each region.
+    narrator.wait("waiting until every link is measured");
     let status = measured(cluster).await?;
     let profile = status
         .timing
         .as_ref()
         .map(|timing| timing.timing)
         .context("the masters tell their timing")?;
-    let leader = region_of_leader(cluster, &status)?;
-    voice.say("");
-    voice.say(&format!(
+    let leader_region_before = region_of_leader(cluster, &status)?;
+    narrator.say("");
+    narrator.say(&format!(
         "{} leads; the profile is {profile}. As {} measures it:",
-        leader, cluster.fleet.masters[0].name
+        leader_region_before, cluster.fleet.masters[0].name
     ));
 
     for member in &status.members {
-        let far = member
+        let round_trip_text = member
             .round_trip
-            .map_or_else(|| "-".into(), |way| format!("{} ms", way.p50_us / 1_000));
-        voice.say(&format!("  {:<10} {:<6} {:<9} {far}", member.name, member.region, member.role));
+            .map_or_else(|| "-".into(), |link| format!("{} ms", link.p50_us / 1_000));
+        narrator.say(&format!(
+            "  {:<10} {:<6} {:<9} {round_trip_text}",
+            member.name, member.region, member.role
+        ));
     }
 
     let all: Vec<usize> = (0..cluster.fleet.masters.len()).collect();
-    let write_ms = writes(cluster, &all, clock, voice).await?;
+    let write_ms = writes(cluster, &all, clock, narrator).await?;
 
-    let forecast = foretold(cluster, &leader).await?;
-    voice.say("");
-    voice.say(&format!("$ saltern cluster forecast --lose region:{leader}"));
+    // Show what the cluster predicts for the loss of the leader's region.
+    let forecast = foretold(cluster, &leader_region_before).await?;
+    narrator.say("");
+    narrator.say(&format!("$ saltern cluster forecast --lose region:{leader_region_before}"));
 
     let (from, to) = forecast.write_gap_ms.with_context(|| {
         format!(
-            "without {leader} there is no majority: name more regions, \
+            "without {leader_region_before} there is no majority: name more regions, \
              or fewer masters in that one"
         )
     })?;
 
-    voice.say(&format!(
+    narrator.say(&format!(
         "  no writes for {:.1} to {:.1} s, then:",
         from as f64 / 1e3,
         to as f64 / 1e3
@@ -171,37 +194,43 @@ pub async fn tell(
         let commit = candidate
             .commit_us
             .map_or_else(|| "not known".into(), |us| format!("{} ms", us / 1_000));
-        voice.say(&format!("  {} may lead, with commits in {commit}", candidate.name));
+        narrator.say(&format!("  {} may lead, with commits in {commit}", candidate.name));
     }
 
+    // Kill that region's masters while a probe keeps writing through the others.
     let lost: Vec<usize> = all
         .iter()
         .copied()
-        .filter(|number| cluster.fleet.masters[*number].region == leader)
+        .filter(|index| cluster.fleet.masters[*index].region == leader_region_before)
         .collect();
-    let left: Vec<usize> = all.iter().copied().filter(|number| !lost.contains(number)).collect();
-    let watch = WriteProbe::start(cluster.client_of(&left), clock.clone());
-    watch.has_written(1).await?;
-    voice.say("");
-    voice.say(&format!("The region {leader} is lost: kill -9 of {} masters", lost.len()));
-    for number in &lost {
-        if let Some(process) = cluster.fleet.masters[*number].process.take() {
+    let survivors: Vec<usize> = all.iter().copied().filter(|index| !lost.contains(index)).collect();
+    let probe = WriteProbe::start(cluster.client_of(&survivors), clock.clone());
+    probe.has_written(1).await?;
+    narrator.say("");
+    narrator.say(&format!(
+        "The region {leader_region_before} is lost: kill -9 of {} masters",
+        lost.len()
+    ));
+    for index in &lost {
+        if let Some(process) = cluster.fleet.masters[*index].process.take() {
             process.kill();
         }
     }
 
-    let before = watch.written();
-    watch.has_written(before + 20).await?;
-    let write_gap_ms = watch.end().await.as_secs_f64() * 1e3;
+    // Once 20 more writes have succeeded, stop the probe and take its longest pause.
+    let before = probe.written();
+    probe.has_written(before + 20).await?;
+    let write_gap_ms = probe.end().await.as_secs_f64() * 1e3;
 
+    // Find the new leader and measure the write latency again.
     let status: Answer<ClusterStatus> =
-        cluster.client(left[0]).get("/v1/cluster/status", "consistent=true").await?;
+        cluster.client(survivors[0]).get("/v1/cluster/status", "consistent=true").await?;
     let leader_region_after = region_of_leader(cluster, &status.value)?;
-    let write_ms_after = writes(cluster, &left, clock, voice).await?;
+    let write_ms_after = writes(cluster, &survivors, clock, narrator).await?;
     Ok(RegionsReport {
         regions: cluster.fleet.masters.iter().map(|master| master.region.clone()).collect(),
         profile,
-        leader_region: leader,
+        leader_region: leader_region_before,
         write_ms,
         forecast,
         write_gap_ms,
@@ -211,9 +240,10 @@ pub async fn tell(
     })
 }
 
-/// Waits until the first master knows every way well enough for a forecast.
+/// Waits until the first master has measured all links well enough for a forecast, and returns its
+/// cluster status.
 async fn measured(cluster: &Cluster) -> anyhow::Result<ClusterStatus> {
-    let look = async {
+    let poll = async {
         loop {
             let leader =
                 match cluster.client(0).get::<ClusterStatus>("/v1/cluster/status", "").await {
@@ -226,22 +256,23 @@ async fn measured(cluster: &Cluster) -> anyhow::Result<ClusterStatus> {
             if let Some((status, leader)) = leader
                 && let Ok(forecast) = foretold(cluster, &leader).await
                 && forecast.after.candidates.iter().all(|candidate| candidate.commit_us.is_some())
-                && status
+            {
+                // Require five samples for every master but the one that reports the status.
+                let measured_links = status
                     .members
                     .iter()
-                    .filter(|member| member.round_trip.is_some_and(|way| way.count >= 5))
-                    .count()
-                    + 1
-                    >= status.members.len()
-            {
-                return status;
+                    .filter(|member| member.round_trip.is_some_and(|link| link.count >= 5))
+                    .count();
+                if measured_links + 1 >= status.members.len() {
+                    return status;
+                }
             }
 
             tokio::time::sleep(Duration::from_millis(200)).await;
         }
     };
 
-    tokio::time::timeout(MEASURED_WITHIN, look)
+    tokio::time::timeout(MEASURED_WITHIN, poll)
         .await
         .context("the masters did not measure their distances in time")
 }
@@ -252,31 +283,36 @@ fn region_of_leader(cluster: &Cluster, status: &ClusterStatus) -> anyhow::Result
     master.map(|master| master.region.clone()).context("the leader is one of ours")
 }
 
-/// What the first master says of losing a region.
+/// Requests the first master's forecast of what would happen if `region` were lost.
+///
+/// Fails if the request fails.
 pub async fn foretold(cluster: &Cluster, region: &str) -> anyhow::Result<Forecast> {
     let parameters = query(&[("lose", &format!("region:{region}"))]);
-    let answer = cluster.client(0).get("/v1/cluster/forecast", &parameters).await?;
-    Ok(answer.value)
+    let response = cluster.client(0).get("/v1/cluster/forecast", &parameters).await?;
+    Ok(response.value)
 }
 
-/// Median time of a write through the first of these masters of each region.
+/// Measures, prints and returns the median write latency of each region, in milliseconds. The
+/// writes go through the first of `masters` (indexes into the fleet) in each region.
 async fn writes(
     cluster: &Cluster,
     masters: &[usize],
     clock: &impl Clock,
-    voice: &mut Voice,
+    narrator: &mut Voice,
 ) -> anyhow::Result<BTreeMap<String, f64>> {
     let mut by_region = BTreeMap::new();
-    voice.say("");
+    narrator.say("");
 
-    for number in masters {
-        let master = &cluster.fleet.masters[*number];
+    for index in masters {
+        let master = &cluster.fleet.masters[*index];
         if by_region.contains_key(&master.region) {
             continue;
         }
 
-        voice.wait(&format!("writing through {}", master.name));
-        let mut client = cluster.client(*number);
+        narrator.wait(&format!("writing through {}", master.name));
+        let mut client = cluster.client(*index);
+
+        // The first write also opens the connection, so it is not timed.
         write(&mut client).await?;
         let mut times = Vec::new();
         for _ in 0..WRITES {
@@ -285,12 +321,12 @@ async fn writes(
             times.push(clock.monotonic().saturating_sub(began).as_secs_f64() * 1e3);
         }
 
-        let middle = percentile(times, 50);
-        voice.say(&format!(
-            "  a write through {:<10} ({}): {middle:.0} ms",
+        let median = percentile(times, 50);
+        narrator.say(&format!(
+            "  a write through {:<10} ({}): {median:.0} ms",
             master.name, master.region
         ));
-        by_region.insert(master.region.clone(), middle);
+        by_region.insert(master.region.clone(), median);
     }
 
     Ok(by_region)

@@ -1,40 +1,42 @@
-//! What the storm came to.
+//! The report on killing the leader during a burst of jobs.
 
 use super::Voice;
 use serde::Serialize;
 
-/// The figures of a demo, each counted, none assumed.
+/// The measurements of the demo in which the leader is killed during a burst of jobs.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Report {
-    /// Masters that were started.
+    /// The number of masters that were started.
     pub masters: usize,
-    /// Minions that were started.
+    /// The number of minions that were started.
     pub minions: usize,
-    /// Jobs of the burst.
+    /// The number of jobs in the burst.
     pub jobs: usize,
-    /// Returns that were due: one per job and targeted minion.
+    /// The number of returns expected: one per job and targeted minion.
     pub targeted: usize,
-    /// Returns that a surviving master holds.
+    /// The number of returns stored on a surviving master.
     pub returned: usize,
-    /// Starts on the minions' disks beyond one per return.
+    /// The number of extra executions: job starts recorded on the minions' disks beyond one per
+    /// return.
     pub duplicates: usize,
-    /// Returns that were due and are not there.
+    /// The number of expected returns that are missing.
     pub lost: usize,
     /// Whether every surviving master holds the same returns.
     pub identical: bool,
-    /// Longest time between two acknowledged writes around the leader's death, in milliseconds.
+    /// The longest time between two acknowledged writes around the leader's death, in milliseconds.
     pub write_gap_ms: f64,
-    /// Time from the leader's death until a minion was attached elsewhere, in milliseconds; the
-    /// 99th percentile over the minions that were attached to it, 0 if there were none.
+    /// The 99th percentile of the time that the killed leader's minions took to connect to another
+    /// master, in milliseconds. It is 0 if the leader had no minions.
     pub minion_gap_ms_p99: f64,
-    /// Minions that were attached to the master that died.
+    /// The number of minions that were connected to the killed leader.
     pub minions_moved: usize,
-    /// Load average of the machine over the last minute, when the report was made.
+    /// The machine's one-minute load average when the report was made.
     pub load: f64,
 }
 
 impl Report {
-    /// Whether every promise of the demo was kept.
+    /// Returns whether the demo passed: at least 100 returns were expected, none was lost or
+    /// executed twice, and all surviving masters store the same returns.
     pub fn kept(&self) -> bool {
         self.returned == self.targeted
             && self.targeted >= 100
@@ -43,25 +45,27 @@ impl Report {
             && self.identical
     }
 
-    /// Tells it to people.
-    pub fn tell(&self, voice: &mut Voice) {
-        voice.say("");
-        voice.say(&format!(
+    /// Prints the measurements as sentences, followed by the verdict.
+    pub fn tell(&self, narrator: &mut Voice) {
+        narrator.say("");
+        narrator.say(&format!(
             "{} jobs, {} returns due, {} recorded; {} lost, {} started twice.",
             self.jobs, self.targeted, self.returned, self.lost, self.duplicates
         ));
-        let same = if self.identical {
+
+        let agreement = if self.identical {
             "the same on every surviving master"
         } else {
             "NOT the same on every master"
         };
-        voice.say(&format!("Read from the survivors, they are {same}."));
-        voice.say(&format!(
+        narrator.say(&format!("Read from the survivors, they are {agreement}."));
+        narrator.say(&format!(
             "Writes were away for {:.0} ms; the {} minions of the dead master for {:.0} ms (99th \
              percentile). Load {:.1}.",
             self.write_gap_ms, self.minions_moved, self.minion_gap_ms_p99, self.load
         ));
-        voice.say(if self.kept() {
+
+        narrator.say(if self.kept() {
             "Every promise was kept."
         } else {
             "A PROMISE WAS BROKEN: see the figures above."

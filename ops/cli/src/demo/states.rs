@@ -1,8 +1,8 @@
-//! A tree is pushed, planned and applied; a file is changed by hand, and its drift is found and
-//! mended.
+//! The part of the demo that shows Salt states. It pushes a state tree, plans it and applies the
+//! plan. It then edits a managed file by hand, and shows that the drift is detected and fixed.
 //!
-//! Every line with a `$` is run by the real command line. Each minion has a directory that stands
-//! for its `/`, and what the states did is counted there.
+//! Every printed line that begins with `$` is run with the real `saltern` program. Each minion uses
+//! a directory of its own in place of `/`, and the demo checks the effects of the states there.
 
 use super::Voice;
 use anyhow::{Context, ensure};
@@ -12,10 +12,11 @@ use std::process::Stdio;
 use std::time::Duration;
 use tokio::process::{Child, Command};
 
-/// The directory that stands for `/`, within a minion's own.
+/// The name of the subdirectory of a minion's directory that its states use in place of `/`.
 pub const ROOT: &str = "root";
 
-/// The command takes a while, so that the leader dies within the run.
+/// The demo's state file. Its command sleeps for a second, so that the leader is killed while the
+/// states are still running.
 const SLS: &str = "\
 /etc/shop.conf:
   file.managed:
@@ -30,32 +31,46 @@ reload:
       - file: /etc/shop.conf
 ";
 
+/// The file that the states manage, relative to a minion's [`ROOT`].
 const FILE: &str = "etc/shop.conf";
+/// The content that the states give the managed file.
 const WANTED: &str = "port = 8080\nworkers = 4\n";
 
-/// The operator's terminal.
+/// A stand-in for the operator's terminal, which runs `saltern` commands against the demo's
+/// cluster.
 struct Terminal {
     program: PathBuf,
+    /// The masters' addresses, in the format of `SALTERN_SERVER`.
     servers: String,
     dir: PathBuf,
 }
 
-/// A plan on its way to the minions.
+/// The progress of the states demo, from making the plan to verifying that it was applied.
 pub struct States {
     terminal: Terminal,
+    /// The directory that each minion uses in place of `/`.
     roots: Vec<PathBuf>,
+    /// The id of the plan.
     plan: String,
+    /// The running `saltern apply` process, once it has been started.
     applying: Option<Child>,
 }
 
 impl States {
-    /// Pushes the tree and makes the plan.
-    pub async fn plan(cluster: &Cluster, voice: &mut Voice) -> anyhow::Result<Self> {
+    /// Writes the demo's state tree, pushes it to the masters and makes a plan for all minions.
+    ///
+    /// Fails if the tree cannot be written or a `saltern` command fails.
+    pub async fn plan(cluster: &Cluster, narrator: &mut Voice) -> anyhow::Result<Self> {
         let fleet = &cluster.fleet;
         let dir = fleet.masters[0].dir.with_file_name("");
         let roots: Vec<PathBuf> =
             fleet.minions.iter().map(|minion| minion.dir.join(ROOT)).collect();
-        roots.iter().chain([&dir.join("salt")]).try_for_each(std::fs::create_dir_all)?;
+
+        // Create the minions' root directories and the state tree.
+        for root in &roots {
+            std::fs::create_dir_all(root)?;
+        }
+        std::fs::create_dir_all(dir.join("salt"))?;
         for (name, text) in
             [("top.sls", "base: {'*': [shop]}\n"), ("shop.sls", SLS), ("shop.conf", WANTED)]
         {
@@ -67,15 +82,18 @@ impl States {
             servers: fleet.server_list(),
             dir,
         };
-        terminal.run("files push salt", 0, voice).await?;
-        let plan = terminal.run("plan '*'", 0, voice).await?;
+        terminal.run("files push salt", 0, narrator).await?;
+        let plan = terminal.run("plan '*'", 0, narrator).await?;
         Ok(Self { terminal, roots, plan, applying: None })
     }
 
-    /// Starts to apply the plan, and returns once a minion is in the middle of it.
-    pub async fn begin(&mut self, voice: &mut Voice) -> anyhow::Result<()> {
+    /// Starts `saltern apply` in the background. Returns once a minion has written the managed file
+    /// and is therefore in the middle of the run, or once the command has exited.
+    ///
+    /// Fails if the command cannot be started or polled.
+    pub async fn begin(&mut self, narrator: &mut Voice) -> anyhow::Result<()> {
         let applying =
-            self.applying.insert(self.terminal.start(&format!("apply {}", self.plan), voice)?);
+            self.applying.insert(self.terminal.start(&format!("apply {}", self.plan), narrator)?);
         while !self.roots.iter().any(|root| root.join(FILE).exists())
             && applying.try_wait()?.is_none()
         {
@@ -84,10 +102,15 @@ impl States {
         Ok(())
     }
 
-    /// Shows what came of the plan, then drift and its repair. Fails unless every state acted once
-    /// on every minion.
-    pub async fn finish(self, voice: &mut Voice) -> anyhow::Result<()> {
-        show(self.applying.context("the plan is being applied")?, 0, voice).await?;
+    /// Waits for `saltern apply` and prints its output. Then edits the managed file on one minion,
+    /// and shows that the drift is detected and fixed.
+    ///
+    /// Fails if a command exits with an unexpected code, a state did not run exactly once on every
+    /// minion, or the drift was not fixed.
+    pub async fn finish(self, narrator: &mut Voice) -> anyhow::Result<()> {
+        show(self.applying.context("the plan is being applied")?, 0, narrator).await?;
+
+        // Each run of the `reload` state appends one line to the file `reloads`.
         let read =
             |root: &PathBuf, file| std::fs::read_to_string(root.join(file)).unwrap_or_default();
         for root in &self.roots {
@@ -95,43 +118,56 @@ impl States {
             ensure!(is_exact, "the plan was not applied exactly once in {}", root.display());
         }
 
+        // Cause drift on the last minion. `saltern drift` then exits with 1 and makes a plan to fix
+        // it.
         let edited = self.roots.last().context("there is a minion")?;
-        voice.say(&format!("\nOn minion-{}, /{FILE} is edited by hand.", self.roots.len()));
+        narrator.say(&format!("\nOn minion-{}, /{FILE} is edited by hand.", self.roots.len()));
         std::fs::write(edited.join(FILE), WANTED.replace("= 4", "= 64"))?;
-        let plan = self.terminal.run("drift '*'", 1, voice).await?;
-        self.terminal.run(&format!("apply {plan}"), 0, voice).await?;
+        let plan = self.terminal.run("drift '*'", 1, narrator).await?;
+        self.terminal.run(&format!("apply {plan}"), 0, narrator).await?;
         ensure!(read(edited, FILE) == WANTED, "the drift in {} was not mended", edited.display());
         Ok(())
     }
 }
 
 impl Terminal {
-    fn start(&self, line: &str, voice: &mut Voice) -> anyhow::Result<Child> {
-        voice.say(&format!("\n$ saltern {line}"));
+    /// Prints `saltern <line>` as if it had been typed, and starts that command with piped output.
+    fn start(&self, line: &str, narrator: &mut Voice) -> anyhow::Result<Child> {
+        narrator.say(&format!("\n$ saltern {line}"));
         let mut command = Command::new(&self.program);
         command.args(line.split(' ').map(|word| word.trim_matches('\''))).current_dir(&self.dir);
         command.env_clear().env("SALTERN_SERVER", &self.servers).kill_on_drop(true);
         Ok(command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?)
     }
 
-    async fn run(&self, line: &str, code: i32, voice: &mut Voice) -> anyhow::Result<String> {
-        show(self.start(line, voice)?, code, voice).await
+    /// Runs `saltern <line>`, prints its output and checks that it exits with `exit_code`. Returns
+    /// the id of the plan, if the command made one.
+    async fn run(
+        &self,
+        line: &str,
+        exit_code: i32,
+        narrator: &mut Voice,
+    ) -> anyhow::Result<String> {
+        show(self.start(line, narrator)?, exit_code, narrator).await
     }
 }
 
-/// Shows what a command prints, which has to end with `code`. Gives its last word: the id of a
-/// plan, if it made one.
-async fn show(command: Child, code: i32, voice: &mut Voice) -> anyhow::Result<String> {
+/// Waits for `command`, prints its output, and fails unless it exits with `exit_code`. Returns the
+/// last word on its stderr, which is the plan id if the command made a plan.
+async fn show(command: Child, exit_code: i32, narrator: &mut Voice) -> anyhow::Result<String> {
     let output = command.wait_with_output().await?;
-    let data = String::from_utf8_lossy(&output.stdout);
-    let notes = String::from_utf8_lossy(&output.stderr);
+    let stdout = String::from_utf8_lossy(&output.stdout);
+    let stderr = String::from_utf8_lossy(&output.stderr);
 
-    // The notes before the last one tell of progress, which is over.
-    data.lines().chain(notes.lines().last()).for_each(|line| voice.say(line));
+    // Print only the last line of stderr. The earlier lines are outdated progress messages.
+    for line in stdout.lines().chain(stderr.lines().last()) {
+        narrator.say(line);
+    }
+
     ensure!(
-        output.status.code() == Some(code),
-        "the command ended with {}: {notes}",
+        output.status.code() == Some(exit_code),
+        "the command ended with {}: {stderr}",
         output.status
     );
-    Ok(notes.split_whitespace().last().unwrap_or_default().to_owned())
+    Ok(stderr.split_whitespace().last().unwrap_or_default().to_owned())
 }

@@ -1,8 +1,9 @@
-//! A burst of jobs, and the leader killed with -9 in the middle of it.
+//! The failover part of the demo: submits a burst of jobs and kills the leader with `kill -9`
+//! halfway through.
 //!
-//! Each job makes one file per start on this machine, so that starts are counted on the disk and
-//! not believed; each write and each minion's whereabouts are watched through the masters that
-//! survive.
+//! Every start of a job creates a file on this machine, so executions are counted on disk
+//! independently of what the cluster reports. Probes on the surviving masters measure how long
+//! writes pause, and how long the leader's minions take to reconnect.
 
 use super::Voice;
 use super::report::Report;
@@ -15,33 +16,39 @@ use saltern_lab::probe::{FailoverProbe, Seen, attached_to, leader_of};
 use saltern_wire::io::Clock;
 use std::time::Duration;
 
-/// Returns that the burst is worth at least.
+/// The minimum number of returns that the burst must produce. It determines the number of jobs.
 const RETURNS_MIN: usize = 120;
 
-/// How long everything may take to be recorded after the leader's death.
+/// The maximum time to wait for all returns to be recorded after the leader was killed.
 const PATIENCE: Duration = Duration::from_secs(25);
 
-/// How long a follower may take to apply what another master has.
+/// The maximum time to wait for a follower to apply the returns that another master already has.
 const CATCH_UP: Duration = Duration::from_secs(2);
 
-/// How long each job of the burst runs, in seconds.
+/// The run time of each job in the burst, in seconds.
 const JOB_SECONDS: f64 = 0.2;
 
-/// Pause between two jobs of the burst.
+/// The pause between submitting two jobs of the burst.
 const JOB_PAUSE: Duration = Duration::from_millis(60);
 
-/// Runs the burst and says what came of it.
+/// Submits a burst of jobs and kills the leader halfway through, while the plan in `states` is
+/// being applied. Returns a report on lost and duplicated returns and on the length of the outage.
+///
+/// Fails if the cluster has only one master, or if a request to the surviving masters fails.
 pub async fn rage(
     cluster: &mut Cluster,
     states: &mut States,
     clock: &(impl Clock + Clone),
-    voice: &mut Voice,
+    narrator: &mut Voice,
 ) -> anyhow::Result<Report> {
-    let minions = cluster.fleet.minions.len();
-    let count = RETURNS_MIN.div_ceil(minions).max(4);
+    let minion_count = cluster.fleet.minions.len();
+    let job_count = RETURNS_MIN.div_ceil(minion_count).max(4);
+
+    // Find the leader, the masters that will survive it, and the minions that will have to
+    // reconnect.
     let leader = leader_of(cluster).await?;
     let survivors: Vec<usize> =
-        (0..cluster.fleet.masters.len()).filter(|number| *number != leader).collect();
+        (0..cluster.fleet.masters.len()).filter(|index| *index != leader).collect();
     anyhow::ensure!(
         !survivors.is_empty(),
         "a single master leaves no survivor; start at least three"
@@ -50,27 +57,28 @@ pub async fn rage(
     let mut burst =
         Burst::new(&cluster.fleet.masters[leader].dir.with_file_name("starts"), JOB_SECONDS)?;
 
-    voice.say("");
-    voice.say(&format!(
-        "Now {count} jobs of {minions} returns each, and the plan; \
+    narrator.say("");
+    narrator.say(&format!(
+        "Now {job_count} jobs of {minion_count} returns each, and the plan; \
          {} leads and dies in the middle.",
         cluster.fleet.masters[leader].name.as_str()
     ));
-    let watch = FailoverProbe::start(cluster, &survivors, &orphaned, clock);
+    let probe = FailoverProbe::start(cluster, &survivors, &orphaned, clock);
 
+    // Submit the jobs. Halfway through, start applying the plan and kill the leader.
     let mut client = cluster.client_of(&survivors);
-    let mut died = None;
-    for number in 0..count {
-        if number == count / 2 {
-            states.begin(voice).await?;
+    let mut killed_at = None;
+    for index in 0..job_count {
+        if index == job_count / 2 {
+            states.begin(narrator).await?;
             let process =
                 cluster.fleet.masters[leader].process.take().context("the leader was running")?;
-            voice.say(&format!(
+            narrator.say(&format!(
                 "kill -9 {} ({})",
                 process.id(),
                 cluster.fleet.masters[leader].name.as_str()
             ));
-            died = Some(clock.monotonic());
+            killed_at = Some(clock.monotonic());
             process.kill();
         }
 
@@ -78,34 +86,38 @@ pub async fn rage(
         tokio::time::sleep(JOB_PAUSE).await;
     }
 
-    let died = died.context("the leader was killed")?;
+    let killed_at = killed_at.context("the leader was killed")?;
 
-    voice.wait("waiting for every return");
+    narrator.wait("waiting for every return");
     burst.settle(&mut client, PATIENCE).await?;
-    let Seen { longest_gap: gap, moves } = watch.end().await;
-    let gaps = orphaned.iter().map(|minion| {
-        let back = moves.get(minion).copied().unwrap_or(died + PATIENCE);
-        back.saturating_sub(died).as_secs_f64() * 1e3
+    let Seen { longest_gap: write_gap, moves } = probe.end().await;
+
+    // A minion that never reconnected is counted with the full timeout.
+    let reconnect_ms = orphaned.iter().map(|minion| {
+        let reconnected_at = moves.get(minion).copied().unwrap_or(killed_at + PATIENCE);
+        reconnected_at.saturating_sub(killed_at).as_secs_f64() * 1e3
     });
-    let gaps: Vec<f64> = gaps.collect();
+    let reconnect_ms: Vec<f64> = reconnect_ms.collect();
+
+    // Count the returns on each surviving master separately, to check that they agree.
     let mut tallies = Vec::new();
-    for number in &survivors {
-        let mut client = cluster.client(*number);
+    for index in &survivors {
+        let mut client = cluster.client(*index);
         burst.settle(&mut client, CATCH_UP).await?;
         tallies.push(burst.tally(&mut client).await?);
     }
 
     Ok(Report {
         masters: cluster.fleet.masters.len(),
-        minions,
-        jobs: count,
+        minions: minion_count,
+        jobs: job_count,
         targeted: tallies[0].targeted,
         returned: tallies[0].returned,
         duplicates: tallies[0].doubled.len(),
         lost: tallies[0].lost.len(),
         identical: tallies.iter().all(|tally| tally.agrees_with(&tallies[0])),
-        write_gap_ms: gap.as_secs_f64() * 1e3,
-        minion_gap_ms_p99: percentile(gaps, 99),
+        write_gap_ms: write_gap.as_secs_f64() * 1e3,
+        minion_gap_ms_p99: percentile(reconnect_ms, 99),
         minions_moved: orphaned.len(),
         load: load(),
     })

@@ -1,5 +1,5 @@
-//! A plan or a state run over many minions: one entry for each distinct change, with its minions
-//! and its diff.
+//! Renders the result of a plan or a state run on many minions. Identical changes are grouped, so
+//! that each is printed once with its minions and its diff.
 
 use super::style::{BAD, HEAD, KEY, PLAIN, TEXT, WARN, clean, paint};
 use super::table::Table;
@@ -8,7 +8,7 @@ use saltern_wire::api::changes::{Change, Changes};
 use saltern_wire::{MinionId, Value};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Minions that an entry names; `-o json` has all.
+/// The maximum number of minions that are named for one change. `-o json` lists all of them.
 const NAMES_MAX: usize = 10;
 
 impl Page for Changes {
@@ -28,11 +28,12 @@ impl Page for Changes {
             text.extend(self.commands.keys().flat_map(|command| command.lines()).map(detail));
         }
 
-        let mut absent = BTreeMap::<_, Vec<_>>::new();
-        self.missing
-            .iter()
-            .for_each(|one| absent.entry(&one.reason).or_default().push(one.minion.clone()));
-        for (reason, minions) in absent {
+        // Group the minions that did not return by the reason.
+        let mut missing_by_reason = BTreeMap::<_, Vec<_>>::new();
+        for missing in &self.missing {
+            missing_by_reason.entry(&missing.reason).or_default().push(missing.minion.clone());
+        }
+        for (reason, minions) in missing_by_reason {
             text +=
                 &format!("{} {} ({})\n", paint(WARN, "no answer:"), names(&minions), clean(reason));
         }
@@ -42,6 +43,8 @@ impl Page for Changes {
 
     fn table(&self) -> Table {
         let mut table = Table::new(&["MINION", "STATUS", "FUNCTION", "NAME", "SOURCE"]);
+
+        // Collect a row per minion and change, then rows for errors and for missing returns.
         let mut rows = Vec::new();
         for Change { state, minions } in &self.changes {
             let row = |minion| {
@@ -63,15 +66,22 @@ impl Page for Changes {
         }
 
         rows.extend(
-            self.missing.iter().map(|one| [one.minion.as_str(), "no answer", "", &one.reason, ""]),
+            self.missing
+                .iter()
+                .map(|missing| [missing.minion.as_str(), "no answer", "", &missing.reason, ""]),
         );
+
+        // Print the rows of each minion together.
         rows.sort_by_key(|row| row[0]);
-        rows.into_iter().for_each(|row| table.row(row.map(str::to_owned)));
+        for row in rows {
+            table.row(row.map(str::to_owned));
+        }
         table.note(summary(self));
         table
     }
 }
 
+/// Formats one change: a heading with its state, the minions that it affects, and its diff.
 fn entry(Change { state, minions }: &Change) -> String {
     let style = match (state.status.is_failure(), state.is_drift()) {
         (true, _) => BAD,
@@ -79,11 +89,13 @@ fn entry(Change { state, minions }: &Change) -> String {
         (false, false) => TEXT,
     };
     let label = paint(style, state.label());
-    let what = paint(HEAD, &clean(&format!("{} {}", state.function, state.name)));
+    let title = paint(HEAD, &clean(&format!("{} {}", state.function, state.name)));
     let details: String = state.details(usize::MAX).iter().map(|line| detail(line)).collect();
-    format!("{label}: {what} ({})\n  on {}\n{details}", clean(&state.source), names(minions))
+    format!("{label}: {title} ({})\n  on {}\n{details}", clean(&state.source), names(minions))
 }
 
+/// Formats one indented line of details. Lines that a diff adds are green, and lines that it
+/// removes are red.
 fn detail(line: &str) -> String {
     let style = match line.chars().next() {
         Some('+') => TEXT,
@@ -93,6 +105,8 @@ fn detail(line: &str) -> String {
     format!("    {}\n", paint(style, &clean(line)))
 }
 
+/// Joins the ids of the first [`NAMES_MAX`] minions with commas, and appends the number of the
+/// others.
 fn names(minions: &[MinionId]) -> String {
     let named: Vec<_> = minions.iter().take(NAMES_MAX).map(MinionId::as_str).collect();
     let more =
@@ -100,32 +114,33 @@ fn names(minions: &[MinionId]) -> String {
     paint(KEY, &named.join(", ")) + &more.unwrap_or_default()
 }
 
-/// Counts each minion once.
-fn summary(all: &Changes) -> String {
+/// Returns the closing line, which counts the minions by outcome and names the revisions used. A
+/// minion with both failures and changes counts only as failed.
+fn summary(report: &Changes) -> String {
     let minions = |failed: bool| {
         let entries =
-            all.changes.iter().filter(move |change| change.state.status.is_failure() == failed);
+            report.changes.iter().filter(move |change| change.state.status.is_failure() == failed);
         entries.flat_map(|change| &change.minions)
     };
 
-    let failed: BTreeSet<_> = minions(true).chain(all.errors.values().flatten()).collect();
+    let failed: BTreeSet<_> = minions(true).chain(report.errors.values().flatten()).collect();
     let changed: BTreeSet<_> = minions(false).filter(|minion| !failed.contains(minion)).collect();
     let counts = [
         (changed.len(), "with changes"),
-        (all.unchanged.len(), "unchanged"),
+        (report.unchanged.len(), "unchanged"),
         (failed.len(), "with failures"),
-        (all.missing.len(), "without an answer"),
+        (report.missing.len(), "without an answer"),
     ];
 
     let counts: Vec<_> = counts
         .iter()
         .filter(|(count, _)| *count > 0)
-        .map(|(count, what)| format!("{count} {what}"))
+        .map(|(count, label)| format!("{count} {label}"))
         .collect();
-    let revisions = Some(all.revisions_in_words()).filter(|words| !words.is_empty());
+    let revisions = Some(report.revisions_in_words()).filter(|text| !text.is_empty());
     format!(
         "Minions: {}.{}",
         counts.join(", "),
-        revisions.map(|words| format!(" At {words}.")).unwrap_or_default()
+        revisions.map(|text| format!(" At {text}.")).unwrap_or_default()
     )
 }

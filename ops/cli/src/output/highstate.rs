@@ -1,6 +1,8 @@
-//! Salt's `highstate` form: the return of a state run, state by state, with a summary.
+//! Salt's `highstate` outputter, which prints the return of a state run state by state, followed by
+//! a summary.
 //!
-//! Pure. A return comes from a minion, so any shape is survived and all text is cleaned.
+//! This module does no I/O. A return comes from a minion and is not trusted, so the code tolerates
+//! JSON of any shape and replaces invisible characters in all text.
 
 use super::nested;
 use super::style::{self, BAD, KEY, SCALAR, TEXT};
@@ -9,39 +11,40 @@ use clap::builder::BoolishValueParser;
 use saltern_wire::Value;
 use saltern_wire::catalog;
 
-/// The column at which the values of a state begin.
+/// The column at which the values of a state's fields begin.
 const INDENT: usize = 14;
 
-/// How much is shown of each state. With `_id`, the ID stands for the name.
+/// The level of detail that is shown for each state. The `_id` modes show a state's ID in place of
+/// its name.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, clap::ValueEnum)]
 #[value(rename_all = "snake_case")]
 pub enum Mode {
-    /// Everything
+    /// Show every state in full
     #[default]
     #[value(alias = "filter")]
     Full,
-    /// One line
+    /// Show one line per state
     Terse,
-    /// Everything of what failed, one line of the rest
+    /// Show failed states in full, and one line for each other state
     Mixed,
-    /// Everything of what failed or changed, one line of the rest
+    /// Show failed and changed states in full, and one line for each other state
     Changes,
-    /// As full, by ID
+    /// Like full, but show IDs instead of names
     #[value(alias = "filter_id")]
     FullId,
-    /// As terse, by ID
+    /// Like terse, but show IDs instead of names
     TerseId,
-    /// As mixed, by ID
+    /// Like mixed, but show IDs instead of names
     MixedId,
-    /// As changes, by ID
+    /// Like changes, but show IDs instead of names
     ChangesId,
 }
 
-/// Salt's options for this form.
+/// Salt's options for the `highstate` outputter, with methods that format a state run accordingly.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, clap::Args)]
 #[command(about = None, long_about = None)]
 pub struct Highstate {
-    /// How much is shown of each state
+    /// Level of detail to show for each state
     #[arg(
         long,
         alias = "state_output",
@@ -50,58 +53,72 @@ pub struct Highstate {
         help_heading = "Output Options"
     )]
     state_output: Mode,
-    /// False: leave out states that succeeded without changes
-    #[arg(long, alias = "state_verbose", value_name = "BOOL", value_parser = BoolishValueParser::new(), help_heading = "Output Options")]
+    /// If False, omit states that succeeded without changes
+    #[arg(long, alias = "state_verbose", value_name = "BOOL", help_heading = "Output Options")]
+    #[arg(value_parser = BoolishValueParser::new())]
     state_verbose: Option<bool>,
     /// The same as --state-verbose=False
     #[arg(long, help_heading = "Output Options")]
     output_diff: bool,
-    /// Leave out states with these results: True, False, None, comma separated
-    #[arg(long, value_name = "RESULTS", value_parser = Results::parse, help_heading = "Output Options")]
+    /// Omit states with these results (a comma-separated list of True, False and None)
+    #[arg(long, value_name = "RESULTS", help_heading = "Output Options")]
+    #[arg(value_parser = Results::parse)]
     state_output_exclude: Option<Results>,
-    /// One line for states with these results
-    #[arg(long, value_name = "RESULTS", value_parser = Results::parse, help_heading = "Output Options")]
+    /// Show only one line for states with these results (a comma-separated list of True, False and
+    /// None)
+    #[arg(long, value_name = "RESULTS", help_heading = "Output Options")]
+    #[arg(value_parser = Results::parse)]
     state_output_terse: Option<Results>,
-    /// Add the shares of succeeded and failed states to the summary
+    /// Add the percentages of succeeded and failed states to the summary
     #[arg(long, help_heading = "Output Options")]
     state_output_pct: bool,
-    /// The function is one of `state.*`, whose failed list is one of compile errors.
+    /// Whether the job's function is in the `state` module. If such a function fails and returns a
+    /// list, the list holds compile errors.
     #[arg(skip)]
     compiles: bool,
-    /// Each state names its file, line and revision, which Salt does not print.
+    /// Whether to print each state's file, line and revision, which Salt does not print.
     #[arg(skip)]
     sources: bool,
 }
 
-/// A set of the three results.
+/// A subset of the three results that a state can have: `True`, `False` and `None`. Each has one
+/// slot, which is filled if the result is in the set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Results([Option<&'static str>; 3]);
 
-/// One state of a return.
+/// The result of one state, parsed from a minion's return.
 struct State<'a> {
     id: &'a str,
     name: &'a str,
     function: String,
-    /// True, False or None.
+    /// The result as Salt prints it: `True`, `False`, or `None` for a pending change in a dry run.
     result: &'static str,
     changed: bool,
+    /// The state's whole entry in the return.
     data: &'a Value,
 }
 
 impl Highstate {
-    /// The same, for the returns of `function`.
+    /// Returns these options adapted to the returns of `function`. For a `state.*` function, a
+    /// failed return that is a list is printed as compile errors.
     pub fn of(self, function: &str) -> Self {
         Self { compiles: catalog::is_in_state_module(function), ..self }
     }
 
-    /// The same, with file, line and revision of each state.
+    /// Returns these options with printing of each state's file, line and revision enabled.
     pub fn with_sources(self) -> Self {
         Self { sources: true, ..self }
     }
 
-    /// One minion and its run; `None` if the value is not the return of one.
+    /// Formats one minion's return as Salt's `highstate` outputter does. `failed` is whether the
+    /// job failed on that minion.
+    ///
+    /// Returns `None` if `value` is not the return of a state run.
     pub fn entry(self, minion: &str, value: &Value, failed: bool) -> Option<String> {
-        if let Some(errors) = value.as_array().filter(|_| failed && self.compiles) {
+        if failed
+            && self.compiles
+            && let Some(errors) = value.as_array()
+        {
             let errors: String =
                 errors.iter().map(|error| format!("\n----------\n    {}", plain(error))).collect();
             return Some(lines(BAD, &format!("{minion}:\n    Data failed to compile:{errors}")));
@@ -111,24 +128,28 @@ impl Highstate {
         let mut states =
             entries.iter().map(|(tag, data)| State::read(tag, data)).collect::<Option<Vec<_>>>()?;
         states.sort_by_key(|state| state.data["__run_num__"].as_u64());
+
+        // The minion's name takes the colour of a failed state, or else of a pending one.
         let worst = ["False", "None"]
             .iter()
             .find_map(|result| states.iter().find(|state| state.result == *result));
-        let shown: String = states.iter().map(|state| self.state(state)).collect();
-        Some(
-            lines(worst.map_or(TEXT, State::style), &format!("{minion}:"))
-                + &shown
-                + &self.summary(minion, &states),
-        )
+        let heading = lines(worst.map_or(TEXT, State::style), &format!("{minion}:"));
+        let body: String = states.iter().map(|state| self.state(state)).collect();
+        Some(heading + &body + &self.summary(minion, &states))
     }
 
+    /// Formats one state in full or as one line, depending on the options. Returns an empty string
+    /// if the options hide the state.
     fn state(self, state: &State<'_>) -> String {
-        let clean = state.result == "True" && !state.changed && state.data["__may_run__"] != true;
-        let among = |results: Option<Results>| {
+        let is_clean =
+            state.result == "True" && !state.changed && state.data["__may_run__"] != true;
+        let result_is_in = |results: Option<Results>| {
             results.is_some_and(|results| results.0.contains(&Some(state.result)))
         };
-        if among(self.state_output_exclude)
-            || (clean && (self.output_diff || self.state_verbose == Some(false)))
+
+        // Skip the states that the options hide.
+        if result_is_in(self.state_output_exclude)
+            || (is_clean && (self.output_diff || self.state_verbose == Some(false)))
         {
             return String::new();
         }
@@ -137,7 +158,7 @@ impl Highstate {
             Mode::Full | Mode::FullId => false,
             Mode::Terse | Mode::TerseId => true,
             Mode::Mixed | Mode::MixedId => state.result != "False",
-            Mode::Changes | Mode::ChangesId => clean,
+            Mode::Changes | Mode::ChangesId => is_clean,
         };
 
         let by_id = matches!(
@@ -145,34 +166,43 @@ impl Highstate {
             Mode::FullId | Mode::TerseId | Mode::MixedId | Mode::ChangesId
         );
         let name = if by_id { state.id } else { state.name };
-        let text = if terse || among(self.state_output_terse) {
+        let mut text = if terse || result_is_in(self.state_output_terse) {
             state.terse(name)
         } else {
             state.full(name, self.sources)
         };
+
+        // Append warnings, and the commands that the state or its template ran. The terse modes
+        // show only the warnings.
         let notes = [
             ("Warnings", "warnings", BAD),
             ("Asked", "__commands__", TEXT),
             ("Jinja ran", "__template_commands__", TEXT),
         ];
-        let notes = notes
-            .into_iter()
-            .filter(|(_, key, _)| state.data[key].is_array() && (!terse || *key == "warnings"));
-        text + &notes
-            .map(|(label, key, style)| lines(style, &field(label, &plain(&state.data[key]))))
-            .collect::<String>()
+        for (label, key, style) in notes {
+            if state.data[key].is_array() && (!terse || key == "warnings") {
+                text += &lines(style, &field(label, &plain(&state.data[key])));
+            }
+        }
+        text
     }
 
+    /// Formats the "Summary for <minion>" block, with the numbers of succeeded and failed states
+    /// and the total run time.
     fn summary(self, minion: &str, states: &[State<'_>]) -> String {
-        let count = |counts: &dyn Fn(&State<'_>) -> bool| {
-            states.iter().filter(|state| counts(state)).count()
+        let count = |predicate: &dyn Fn(&State<'_>) -> bool| {
+            states.iter().filter(|state| predicate(state)).count()
         };
-        let [good, failed, pending] =
+        let [succeeded, failed, pending] =
             ["True", "False", "None"].map(|result| count(&|state| state.result == result));
         let warnings = count(&|state| state.data["warnings"].is_array());
-        let width = "Succeeded: ".len() + good.max(failed).max(pending).to_string().len();
+
+        // Right-align the figures to the widest count, as Salt does.
+        let width = "Succeeded: ".len() + succeeded.max(failed).max(pending).to_string().len();
         let row =
             |label: &str, figure: String| format!("{label}: {figure:>0$}", width - label.len() - 2);
+
+        // Salt counts the pending states of a dry run as succeeded, and calls them "unchanged".
         let details = [("unchanged", pending), ("changed", count(&|state| state.changed))];
         let details: Vec<String> = details
             .iter()
@@ -181,27 +211,29 @@ impl Highstate {
             .collect();
         let details =
             if details.is_empty() { String::new() } else { format!(" ({})", details.join(", ")) };
+
         let rule = "-".repeat(width);
-        let of_failed = if failed > 0 { BAD } else { KEY };
+        let failed_style = if failed > 0 { BAD } else { KEY };
         let mut out = lines(KEY, &format!("\nSummary for {minion}\n{rule}"));
-        out += &lines(TEXT, &(row("Succeeded", (good + pending).to_string()) + &details));
-        out += &lines(of_failed, &row("Failed", failed.to_string()));
+        out += &lines(TEXT, &(row("Succeeded", (succeeded + pending).to_string()) + &details));
+        out += &lines(failed_style, &row("Failed", failed.to_string()));
 
         if self.state_output_pct {
-            let share = |count: usize| {
+            let percentage = |count: usize| {
                 format!("{:?}", (count as f64 * 10_000.0 / states.len() as f64).round() / 100.0)
             };
-            out += &(lines(TEXT, &row("Success %", share(good + pending)))
-                + &lines(of_failed, &row("Failure %", share(failed))));
+            out += &(lines(TEXT, &row("Success %", percentage(succeeded + pending)))
+                + &lines(failed_style, &row("Failure %", percentage(failed))));
         }
 
         if warnings > 0 {
             out += &lines(BAD, &row("Warnings", warnings.to_string()));
         }
 
-        let ms: f64 = states.iter().filter_map(|state| state.data["duration"].as_f64()).sum();
+        let total_ms: f64 = states.iter().filter_map(|state| state.data["duration"].as_f64()).sum();
         let total = states.len();
-        let (time, unit) = if ms > 999.0 { (ms / 1000.0, "s") } else { (ms, "ms") };
+        let (time, unit) =
+            if total_ms > 999.0 { (total_ms / 1000.0, "s") } else { (total_ms, "ms") };
         out + &lines(
             KEY,
             &format!(
@@ -214,6 +246,7 @@ impl Highstate {
 }
 
 impl Results {
+    /// Parses a comma-separated list of `True`, `False` and `None`. Fails on any other word.
     fn parse(text: &str) -> Result<Self, String> {
         let all = ["True", "False", "None"];
         match text.split(',').find(|word| !all.contains(word)) {
@@ -224,6 +257,9 @@ impl Results {
 }
 
 impl<'a> State<'a> {
+    /// Parses one entry of a state run's return. `tag` is Salt's key for it,
+    /// `module_|-id_|-name_|-function`. Returns `None` if the tag is malformed or `data` has no
+    /// `result`.
     fn read(tag: &'a str, data: &'a Value) -> Option<Self> {
         let (module, rest) = tag.split_once("_|-")?;
         let (id, rest) = rest.split_once("_|-")?;
@@ -231,7 +267,7 @@ impl<'a> State<'a> {
         let result = data
             .get("result")?
             .as_bool()
-            .map_or("None", |good| if good { "True" } else { "False" });
+            .map_or("None", |succeeded| if succeeded { "True" } else { "False" });
         let changed = data["changes"].as_object().is_some_and(|changes| !changes.is_empty());
         Some(Self { id, name, function: format!("{module}.{function}"), result, changed, data })
     }
@@ -240,6 +276,8 @@ impl<'a> State<'a> {
         self.verdict().1
     }
 
+    /// Returns the word that the one-line format shows as the state's result, and the state's
+    /// colour.
     fn verdict(&self) -> (&'static str, Style) {
         match self.result {
             "False" => ("Failed", BAD),
@@ -249,6 +287,7 @@ impl<'a> State<'a> {
         }
     }
 
+    /// Formats the state as one line, calling it `name`.
     fn terse(&self, name: &str) -> String {
         let function = &self.function;
         let (verdict, style) = self.verdict();
@@ -262,18 +301,22 @@ impl<'a> State<'a> {
         )
     }
 
+    /// Formats the state as Salt's block of fields, followed by its changes. `name` is shown only
+    /// if it differs from the ID, and `with_source` adds the state's file, line and revision.
     fn full(&self, name: &str, with_source: bool) -> String {
         let [comment, started, ms] =
             ["comment", "start_time", "duration"].map(|key| plain(&self.data[key]));
         let mut rows =
             vec!["----------".into(), field("ID", self.id), field("Function", &self.function)];
-        rows.extend((name != self.id).then(|| field("Name", name)));
-        rows.extend(
-            (self.data["__engine__"] == "salt")
-                .then(|| field("Engine", "stock Salt, through the bridge")),
-        );
 
-        if let Some(source) = self.data["__source__"].as_str().filter(|_| with_source) {
+        // These rows appear only for some states.
+        if name != self.id {
+            rows.push(field("Name", name));
+        }
+        if self.data["__engine__"] == "salt" {
+            rows.push(field("Engine", "stock Salt, through the bridge"));
+        }
+        if with_source && let Some(source) = self.data["__source__"].as_str() {
             let revision = self.data["__revision__"]
                 .as_str()
                 .map(|revision| format!(" in revision {revision:.12}"));
@@ -286,6 +329,7 @@ impl<'a> State<'a> {
             field("Started", &started),
         ]);
         rows.extend([field("Duration", &format!("{ms} ms")), field("Changes", "  ")]);
+
         let changes = if self.changed {
             nested::indented(&self.data["changes"], INDENT)
         } else {
@@ -295,10 +339,14 @@ impl<'a> State<'a> {
     }
 }
 
+/// Formats `label: text` with the label right-aligned, so that every line of `text` begins at
+/// column [`INDENT`].
 fn field(label: &str, text: &str) -> String {
     format!("{label:>0$}: {1}", INDENT - 2, text.replace('\n', &format!("\n{:INDENT$}", "")))
 }
 
+/// Converts `value` to text without quotes. A list gives one line per item, and null gives an empty
+/// string.
 fn plain(value: &Value) -> String {
     match value {
         Value::String(text) => text.clone(),
@@ -308,6 +356,8 @@ fn plain(value: &Value) -> String {
     }
 }
 
+/// Colours each line of `text` with `style`, replaces its invisible characters and ends it with a
+/// newline.
 fn lines(style: Style, text: &str) -> String {
     text.lines().map(|line| style::paint(style, &style::clean(line)) + "\n").collect()
 }

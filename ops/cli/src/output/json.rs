@@ -1,36 +1,38 @@
-//! One JSON document, indented by four as Salt's. Invisible characters are escaped, as JSON allows:
-//! programs read the same text, and no terminal obeys them.
+//! The `json` output format: one document, indented by four spaces as in Salt.
+//!
+//! Invisible characters are written as JSON escapes. Programs still read the same text, but a
+//! terminal cannot interpret them as commands.
 
 use saltern_wire::Value;
 use saltern_wire::value::is_hidden;
 use serde::Serialize;
 use std::fmt::Write as _;
 
-/// `value` with a final newline.
+/// Formats `value` as indented JSON with a final newline.
 pub fn text(value: &Value) -> String {
     let formatter = serde_json::ser::PrettyFormatter::with_indent(b"    ");
     let mut bytes = Vec::new();
     let mut serializer = serde_json::Serializer::with_formatter(&mut bytes, formatter);
     match value.serialize(&mut serializer) {
         Ok(()) => visible(&String::from_utf8_lossy(&bytes)) + "\n",
-        // A Vec takes every byte and a Value has no unrepresentable part; the compact form cannot
-        // fail either.
+        // This cannot happen, since any `Value` can be serialized and writing to a `Vec` never
+        // fails. Fall back to compact JSON instead of panicking.
         Err(_) => format!("{value}\n"),
     }
 }
 
-/// A JSON text with every hidden letter but line ends, which stand between values only, as
-/// `\uXXXX`.
+/// Replaces every invisible character in the JSON text with a `\uXXXX` escape. Newlines are kept,
+/// because in JSON they occur only between values.
 pub(crate) fn visible(json: &str) -> String {
     let mut out = String::with_capacity(json.len());
-    for letter in json.chars() {
-        if letter == '\n' || !is_hidden(letter) {
-            out.push(letter);
+    for character in json.chars() {
+        if character == '\n' || !is_hidden(character) {
+            out.push(character);
             continue;
         }
 
-        for unit in letter.encode_utf16(&mut [0; 2]) {
-            // A String takes every letter.
+        for unit in character.encode_utf16(&mut [0; 2]) {
+            // Writing to a `String` never fails.
             let _ = write!(out, "\\u{unit:04x}");
         }
     }

@@ -1,15 +1,18 @@
-//! What the operator sees: one document, five formats, two streams.
+//! The output of the command line, in five formats.
 //!
-//! ```text
-//!   Page (a noun's answer) ── nested ─▶ as Salt prints it        ─┐
-//!                          ── json, yaml ─▶ one document          ├─▶ Screen: stdout for data, stderr for the rest
-//!                          ── ndjson ─▶ one line an item          │
-//!                          ── table ─▶ columns, never cut         ─┘
-//! ```
+//! A command's result implements `Printable`, which can be rendered in any [`Format`]:
 //!
-//! **Invariants.** json, yaml and ndjson hold the same words as the API. Control characters in what
-//! a minion returned never reach the terminal: nested and table show them as `?`, the others escape
-//! them. Colours are added while text is made and taken out by the screen that has none.
+//! - `nested`: indented text, as Salt prints it.
+//! - `json` and `yaml`: one document.
+//! - `ndjson`: one line of JSON per item.
+//! - `table`: columns, which are never truncated.
+//!
+//! A [`Screen`] then writes data to stdout and all other messages to stderr.
+//!
+//! The `json`, `yaml` and `ndjson` formats use the same field names and values as the API. Control
+//! characters in a minion's return never reach the terminal: `nested` and `table` replace them with
+//! `?`, and the other formats escape them. Text is always rendered with colours, and the `Screen`
+//! strips them if they are disabled.
 
 mod changes;
 pub mod highstate;
@@ -26,7 +29,7 @@ pub use screen::Screen;
 use saltern_wire::Value;
 use serde::Serialize;
 
-/// How data is written to stdout.
+/// The format in which data is written to stdout.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, clap::ValueEnum)]
 pub enum Format {
     /// Salt's indented text
@@ -36,51 +39,54 @@ pub enum Format {
     Json,
     /// One YAML document
     Yaml,
-    /// One JSON document a line and item
+    /// One line of JSON per item
     Ndjson,
-    /// Columns
+    /// A table with column headings
     Table,
 }
 
 impl Format {
-    /// Whether people read it, so that notes between the data do no harm.
+    /// Returns whether the format is meant for people rather than programs, so that notes may be
+    /// printed between the data.
     pub fn is_for_people(self) -> bool {
         matches!(self, Self::Nested | Self::Table)
     }
 }
 
-/// When colours are used.
+/// The setting of `--color`, which controls when output is coloured.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, clap::ValueEnum)]
 pub enum ColorWhen {
-    /// On a terminal, unless NO_COLOR is set
+    /// Use colours on a terminal, unless NO_COLOR is set
     #[default]
     Auto,
-    /// Always
+    /// Always use colours
     Always,
-    /// Never
+    /// Never use colours
     Never,
 }
 
-/// An answer that can be shown in every format.
+/// A command's result that can be rendered in every output [`Format`].
 pub trait Page {
-    /// The document for json and yaml.
+    /// Returns the document that the `json` and `yaml` formats print.
     fn document(&self) -> Value;
-    /// The items for ndjson; the document itself unless the page is a list.
+    /// Returns the items that the `ndjson` format prints, one per line. By default the whole
+    /// document is the only item, and lists override this.
     fn lines(&self) -> Vec<Value> {
         vec![self.document()]
     }
-    /// Salt's form, with colours, each line ended.
+    /// Returns the text for Salt's `nested` format, with colours. Every line ends with a newline.
     fn nested(&self) -> String;
-    /// Columns.
+    /// Returns the rows and columns for the `table` format.
     fn table(&self) -> table::Table;
 }
 
-/// `value` as JSON. Types of the API are representable; what is not would be shown as null.
+/// Converts `value` to JSON. Returns null if it cannot be serialized, which does not happen for the
+/// API's types.
 pub fn document<T: Serialize>(value: &T) -> Value {
     serde_json::to_value(value).unwrap_or(Value::Null)
 }
 
-/// A page's text in one format, each line ended.
+/// Renders a command's result in `format`. Every line ends with a newline.
 pub fn text(page: &dyn Page, format: Format) -> String {
     match format {
         Format::Nested => page.nested(),

@@ -1,8 +1,8 @@
-//! One JSON document a line.
+//! The `ndjson` output format: one JSON document per line.
 
 use saltern_wire::Value;
 
-/// `value` on one line, ended.
+/// Formats `value` as one line of JSON with a final newline. Invisible characters are escaped.
 pub fn line(value: &Value) -> String {
     super::json::visible(&value.to_string()) + "\n"
 }

@@ -1,57 +1,60 @@
-//! Salt's `nested` form: the shape, the order and the colours that operators know.
+//! Salt's `nested` output format, with the same layout, order and colours as in Salt.
 //!
-//! Objects are indented by four under `----------` (except at the left edge), their keys sorted;
-//! lists are `- item`, nested ones under `|_`; text is shown line by line; True, False and None as
-//! Python writes them. Keys are red instead of cyan in what failed.
+//! An object's keys are sorted, and its values are indented by four spaces. An object below the top
+//! level begins with `----------`. List items begin with `- `, and an object or list inside a list
+//! begins with `|_`. Strings are printed line by line. Booleans and null are written as in Python:
+//! `True`, `False` and `None`. In a failed return, keys are red instead of cyan.
 
 use super::style::{self, BAD, KEY, SCALAR, TEXT};
 use anstyle::Style;
 use saltern_wire::Value;
 
-/// How a value is laid out.
+/// The options for printing a value in the `nested` format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Layout {
-    /// Keys in their own order instead of sorted: for documents of ours that lead with what
-    /// matters.
+    /// Whether keys keep their original order instead of being sorted. Saltern's own documents use
+    /// this, because they put the most important fields first.
     pub ordered: bool,
-    /// Keys in red: what failed.
+    /// Whether the value is a failed return, whose keys are printed in red.
     pub failed: bool,
 }
 
-/// Salt's layout.
+/// Salt's layout, with sorted keys in cyan.
 pub const SALT: Layout = Layout { ordered: false, failed: false };
-/// Salt's layout of what failed.
+/// Salt's layout for a failed return, with sorted keys in red.
 pub const FAILED: Layout = Layout { ordered: false, failed: true };
-/// Keys in the order of the document.
+/// The layout that keeps the keys in the order of the document.
 pub const ORDERED: Layout = Layout { ordered: true, failed: false };
 
-/// `value` from the left edge, each line ended.
+/// Formats `value` in the `nested` format, starting at column 0. Every line ends with a newline.
 pub fn text(value: &Value, layout: Layout) -> String {
     let mut writer = Writer { out: String::new(), layout };
     writer.value(value, 0, "");
     writer.out
 }
 
-/// `value` in Salt's layout, from the column `indent`.
+/// Formats `value` in Salt's `nested` layout, indented by `indent` spaces.
 pub fn indented(value: &Value, indent: usize) -> String {
     let mut writer = Writer { out: String::new(), layout: SALT };
     writer.value(value, indent, "");
     writer.out
 }
 
-/// One minion and what it returned.
+/// Formats `name:` followed by the indented `value`, as Salt prints a minion and its return.
 pub fn entry(name: &str, value: &Value, layout: Layout) -> String {
     let mut writer = Writer { out: String::new(), layout };
     writer.entry(name, value, 0);
     writer.out
 }
 
+/// A buffer that collects text in the `nested` format.
 struct Writer {
     out: String,
     layout: Layout,
 }
 
 impl Writer {
+    /// Appends an indented line that consists of `text` in `style` and an uncoloured `suffix`.
     fn line(&mut self, indent: usize, style: Style, text: &str, suffix: &str) {
         self.out.push_str(&" ".repeat(indent));
         self.out.push_str(&style::paint(style, text));
@@ -59,11 +62,15 @@ impl Writer {
         self.out.push('\n');
     }
 
-    fn key_style(&self, fine: Style) -> Style {
-        if self.layout.failed { BAD } else { fine }
+    /// Returns the colour for keys and separators: red in a failed return, and `normal` otherwise.
+    fn key_style(&self, normal: Style) -> Style {
+        if self.layout.failed { BAD } else { normal }
     }
 
-    /// The recursion is as deep as the value, which the JSON parser has bounded to 128.
+    /// Appends `value` at column `indent`. A scalar or string is preceded by `prefix`, such as a
+    /// list item's `- `.
+    ///
+    /// The recursion is bounded, because the JSON parser limits nesting to 128 levels.
     fn value(&mut self, value: &Value, indent: usize, prefix: &str) {
         match value {
             Value::Null => self.line(indent, SCALAR, &format!("{prefix}None"), ""),
@@ -93,19 +100,20 @@ impl Writer {
         }
     }
 
+    /// Appends one key of an object, with its value indented below it.
     fn entry(&mut self, name: &str, value: &Value, indent: usize) {
         self.line(indent, self.key_style(KEY), &style::clean(name), ":");
         self.value(value, indent + 4, "");
     }
 
+    /// Appends one item of a list.
     fn item(&mut self, item: &Value, indent: usize) {
         match item {
             Value::Object(_) | Value::Array(_) => {
                 self.line(indent, self.key_style(TEXT), "|_", "");
                 self.value(item, indent + 2, "");
             }
-            // Python's form shows nothing at all for an empty text; a member of a list should be
-            // seen.
+            // Salt prints nothing for an empty string, but a list item should be visible.
             Value::String(text) if text.is_empty() => self.line(indent, TEXT, "-", ""),
             Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => {
                 self.value(item, indent, "- ")
@@ -113,12 +121,14 @@ impl Writer {
         }
     }
 
-    /// Later lines are indented below the first one's text.
+    /// Appends `text` line by line. The first line begins with `prefix`, and later lines are
+    /// aligned with the text after that prefix.
     fn string(&mut self, text: &str, indent: usize, prefix: &str) {
         let text = text.replace("\r\n", "\n").replace('\r', "\n");
         for (number, line) in text.lines().enumerate() {
-            let before = if number == 0 { prefix.to_owned() } else { " ".repeat(prefix.len()) };
-            self.line(indent, TEXT, &format!("{before}{}", style::clean(line)), "");
+            let line_prefix =
+                if number == 0 { prefix.to_owned() } else { " ".repeat(prefix.len()) };
+            self.line(indent, TEXT, &format!("{line_prefix}{}", style::clean(line)), "");
         }
     }
 }
@@ -135,11 +145,15 @@ mod tests {
     #[test]
     fn prints_as_in_the_transcripts() {
         check(&json!({"web-a": true}), "web-a:\n    True\n");
+
+        // An empty string prints no line at all.
         check(&json!({"web-b": ""}), "web-b:\n");
         check(
             &json!({"web-a": "'no.such_fn' is not available."}),
             "web-a:\n    'no.such_fn' is not available.\n",
         );
+
+        // Keys are sorted, and an inner object begins with a line of dashes.
         check(
             &json!({"web-a": {"stdout": "hi", "pid": 24984, "stderr": "", "retcode": 0}}),
             "web-a:\n    ----------\n    pid:\n        24984\n    retcode:\n        0\n    \
@@ -154,10 +168,15 @@ mod tests {
             "down:\nup:\n    - web-a\n    - web-b\n",
         );
 
+        // An entry of `jobs.list_jobs`.
         check(
             &json!({"20261123000528429535": {
-                "Arguments": ["20261123000523274339"], "Function": "saltutil.find_job",
-                "StartTime": "2026, Nov 23 00:05:28.429535", "Target": ["web-a", "web-b"], "Target-type": "list", "User": "root",
+                "Arguments": ["20261123000523274339"],
+                "Function": "saltutil.find_job",
+                "StartTime": "2026, Nov 23 00:05:28.429535",
+                "Target": ["web-a", "web-b"],
+                "Target-type": "list",
+                "User": "root",
             }}),
             "20261123000528429535:
     ----------

@@ -1,17 +1,18 @@
-//! The two streams of the program: data on stdout, everything else on stderr.
+//! The program's two output streams. Data goes to stdout, and all other messages go to stderr.
 
 use super::table::Table;
 use super::{ColorWhen, Format, Page, style};
 use saltern_wire::Value;
 use std::io::{self, Write};
 
-/// Where text goes.
+/// The destination of all output: stdout and stderr, with the chosen format and colour settings.
 pub struct Screen {
     out: Box<dyn Write + Send>,
     err: Box<dyn Write + Send>,
     color_out: bool,
     color_err: bool,
     format: Format,
+    /// The freshness metadata to wrap around JSON and YAML documents, if any.
     stamp: Option<Value>,
 }
 
@@ -22,7 +23,8 @@ impl AsMut<Self> for Screen {
 }
 
 impl Screen {
-    /// The terminal, or whatever stands in its place.
+    /// Creates a screen that writes to the process's stdout and stderr. `when` and the environment
+    /// decide for each stream whether it is coloured.
     pub fn standard(format: Format, when: ColorWhen) -> Self {
         let choice = match when {
             ColorWhen::Auto => anstream::ColorChoice::Auto,
@@ -31,15 +33,18 @@ impl Screen {
         };
         let out = io::stdout();
         let err = io::stderr();
-        let shows = |found: anstream::ColorChoice| {
-            when == ColorWhen::Always || found != anstream::ColorChoice::Never
+        let uses_color = |detected: anstream::ColorChoice| {
+            when == ColorWhen::Always || detected != anstream::ColorChoice::Never
         };
-        let color_out = shows(anstream::AutoStream::new(&mut out.lock(), choice).current_choice());
-        let color_err = shows(anstream::AutoStream::new(&mut err.lock(), choice).current_choice());
+        let color_out =
+            uses_color(anstream::AutoStream::new(&mut out.lock(), choice).current_choice());
+        let color_err =
+            uses_color(anstream::AutoStream::new(&mut err.lock(), choice).current_choice());
         Self::new(Box::new(out), Box::new(err), format, color_out, color_err)
     }
 
-    /// Two writers of the caller's, with or without colours.
+    /// Creates a screen that writes data to `out` and messages to `err`. `color_out` and
+    /// `color_err` enable colours for each of them.
     pub fn new(
         out: Box<dyn Write + Send>,
         err: Box<dyn Write + Send>,
@@ -50,29 +55,33 @@ impl Screen {
         Self { out, err, color_out, color_err, format, stamp: None }
     }
 
-    /// Wraps the documents of json and yaml from now on: `stamp`, an object that says of when they
-    /// are, with the document as its `value`.
+    /// Wraps all later JSON and YAML documents in `stamp`, an object that describes how fresh the
+    /// data is. The document becomes that object's `value` field.
     pub fn stamp(&mut self, stamp: Value) {
         self.stamp = Some(stamp);
     }
 
-    /// Whether stdout shows colours.
+    /// Returns whether output to stdout is coloured.
     pub fn colors(&self) -> bool {
         self.color_out
     }
 
-    /// Steers the terminal: written to stdout as it is.
+    /// Writes a terminal control sequence to stdout, unchanged.
+    ///
+    /// Fails if stdout cannot be written.
     pub fn control(&mut self, code: &str) -> io::Result<()> {
         self.out.write_all(code.as_bytes())?;
         self.out.flush()
     }
 
-    /// The format of the data.
+    /// Returns the format in which data is printed.
     pub fn format(&self) -> Format {
         self.format
     }
 
-    /// Writes a page to stdout.
+    /// Renders a command's result in the screen's format and writes it to stdout.
+    ///
+    /// Fails if stdout cannot be written.
     pub fn show(&mut self, page: &dyn Page) -> io::Result<()> {
         let text = match (&self.stamp, self.format) {
             (Some(stamp), Format::Json | Format::Yaml) => {
@@ -85,20 +94,26 @@ impl Screen {
         self.data(&text)
     }
 
-    /// Writes text to stdout at once. Only what people read has colours to take out; documents go
-    /// as they are.
+    /// Writes `text` to stdout and flushes it. If colours are disabled, they are stripped from the
+    /// human-readable formats. The other formats have no colours and are written unchanged.
+    ///
+    /// Fails if stdout cannot be written.
     pub fn data(&mut self, text: &str) -> io::Result<()> {
         put(&mut self.out, text, self.color_out || !self.format.is_for_people())
     }
 
-    /// Writes the content of a file to stdout, unchanged.
+    /// Writes raw bytes, such as the content of a file, to stdout.
+    ///
+    /// Fails if stdout cannot be written.
     pub fn bytes(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.out.write_all(bytes)?;
         self.out.flush()
     }
 
-    /// Says on stderr what is under way, on one line that the next one replaces; an empty one takes
-    /// it away. Nothing is said where stderr is no terminal.
+    /// Shows a progress message on stderr, replacing the previous one. An empty `line` clears the
+    /// message. Does nothing if stderr is not a terminal.
+    ///
+    /// Fails if stderr cannot be written.
     pub fn progress(&mut self, line: &str) -> io::Result<()> {
         if !io::IsTerminal::is_terminal(&io::stderr()) {
             return Ok(());
@@ -108,27 +123,36 @@ impl Screen {
     }
 
     /// Writes a line to stderr.
+    ///
+    /// Fails if stderr cannot be written.
     pub fn note(&mut self, line: &str) -> io::Result<()> {
         put(&mut self.err, &format!("{line}\n"), self.color_err)
     }
 
-    /// Writes a warning to stderr.
+    /// Writes `WARNING: <line>` to stderr.
+    ///
+    /// Fails if stderr cannot be written.
     pub fn warn(&mut self, line: &str) -> io::Result<()> {
         self.note(&format!("{}: {line}", style::paint(style::WARN, "WARNING")))
     }
 
-    /// Writes an error to stderr.
+    /// Writes `ERROR: <line>` to stderr.
+    ///
+    /// Fails if stderr cannot be written.
     pub fn error(&mut self, line: &str) -> io::Result<()> {
         self.note(&format!("{}: {line}", style::paint(style::BAD, "ERROR")))
     }
 
-    /// Writes to stderr what the operator has to answer, without ending the line.
+    /// Writes a question for the operator to stderr, without a newline.
+    ///
+    /// Fails if stderr cannot be written.
     pub fn ask(&mut self, question: &str) -> io::Result<()> {
         put(&mut self.err, question, self.color_err)
     }
 }
 
-/// A page with what is known of its freshness, as the API wraps it.
+/// A command's result together with metadata on its freshness. In JSON and YAML the result becomes
+/// the `value` field of the metadata, as in the API's responses.
 struct Stamped<'a> {
     stamp: &'a Value,
     page: &'a dyn Page,
@@ -152,6 +176,7 @@ impl Page for Stamped<'_> {
     }
 }
 
+/// Writes `text` to `stream` and flushes it. Colour codes are stripped unless `color` is set.
 fn put(stream: &mut dyn Write, text: &str, color: bool) -> io::Result<()> {
     if color {
         stream.write_all(text.as_bytes())?;

@@ -1,41 +1,41 @@
-//! Colours with Salt's meaning, and the cleaning of text from elsewhere.
+//! The output colours, which mean the same as in Salt, and the sanitizing of untrusted text.
 
 use anstyle::{AnsiColor, Style};
 use saltern_wire::value::is_hidden;
 
-/// Names: minions, keys of objects.
+/// The style of minion ids and object keys.
 pub const KEY: Style = AnsiColor::Cyan.on_default();
-/// Text values, and accepted keys.
+/// The style of string values and accepted minion keys.
 pub const TEXT: Style = AnsiColor::Green.on_default();
-/// Numbers, True, False and None.
+/// The style of numbers, `True`, `False` and `None`.
 pub const SCALAR: Style = AnsiColor::Yellow.on_default().bold();
-/// What failed, and unaccepted keys.
+/// The style of failures and unaccepted minion keys.
 pub const BAD: Style = AnsiColor::Red.on_default();
-/// Denied keys.
+/// The style of denied minion keys.
 pub const DENIED: Style = AnsiColor::Magenta.on_default();
-/// Rejected keys.
+/// The style of rejected minion keys.
 pub const REJECTED: Style = AnsiColor::Blue.on_default();
-/// Warnings.
+/// The style of warnings.
 pub const WARN: Style = AnsiColor::Yellow.on_default();
-/// Headings.
+/// The style of headings.
 pub const HEAD: Style = Style::new().bold();
-/// No colour.
+/// The style of text without any colour.
 pub const PLAIN: Style = Style::new();
 
-/// `text` between the codes that switch `style` on and off.
+/// Wraps `text` in the ANSI codes that switch `style` on and off.
 pub fn paint(style: Style, text: &str) -> String {
     format!("{style}{text}{style:#}")
 }
 
-/// `text` with every letter but the tab that cannot be seen as `?`: what a minion returns must not
-/// steer the operator's terminal, or look like something else there.
+/// Replaces every invisible character in `text`, except tabs, with `?`. This keeps a minion's
+/// return from controlling the operator's terminal or disguising itself as other text.
 pub fn clean(text: &str) -> String {
     text.chars()
-        .map(|letter| if is_hidden(letter) && letter != '\t' { '?' } else { letter })
+        .map(|character| if is_hidden(character) && character != '\t' { '?' } else { character })
         .collect()
 }
 
-/// `text` without colours.
+/// Returns `text` without ANSI colour codes.
 pub fn plain(text: &str) -> String {
     anstream::adapter::strip_str(text).to_string()
 }

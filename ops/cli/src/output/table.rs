@@ -1,11 +1,12 @@
-//! Columns under upper-case headings: nothing is wrapped or cut, so that the lines can be cut by
-//! other tools.
+//! The `table` output format: columns under upper-case headings. Cells are never wrapped or
+//! truncated, so that other tools can process the lines.
 
 use super::style;
 
-/// A table as it is filled.
+/// A text table under construction, with optional lines above and below it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Table {
+    /// The lines that are printed above the headings.
     lead: Vec<String>,
     heading: Vec<&'static str>,
     rows: Vec<Vec<String>>,
@@ -13,27 +14,28 @@ pub struct Table {
 }
 
 impl Table {
-    /// An empty table with these headings.
+    /// Creates an empty table with the given column headings.
     pub fn new(heading: &[&'static str]) -> Self {
         Self { lead: Vec::new(), heading: heading.to_vec(), rows: Vec::new(), footer: Vec::new() }
     }
 
-    /// Adds a row: as many cells as headings. Line ends and control characters are shown as `?`.
+    /// Adds a row, which must have one cell per heading. Newlines and control characters in the
+    /// cells are replaced with `?`.
     pub fn row<const N: usize>(&mut self, cells: [String; N]) {
         self.rows.push(cells.iter().map(|cell| style::clean(cell)).collect());
     }
 
-    /// Adds lines above the headings.
+    /// Adds lines to print above the headings.
     pub fn lead<'a>(&mut self, lines: impl Iterator<Item = &'a str>) {
         self.lead.extend(lines.map(str::to_owned));
     }
 
-    /// Adds a line below (or, in an empty table, instead of) the rows.
+    /// Adds a line to print below the rows, or directly below the headings if there are no rows.
     pub fn note(&mut self, line: impl Into<String>) {
         self.footer.push(line.into());
     }
 
-    /// The text, each line ended.
+    /// Renders the table. Empty cells are shown as `-`, and every line ends with a newline.
     pub fn text(&self) -> String {
         let mut table = comfy_table::Table::new();
         table.load_style(comfy_table::presets::NOTHING);
@@ -42,7 +44,8 @@ impl Table {
             table.add_row(row.iter().map(|cell| if cell.is_empty() { "-" } else { cell.as_str() }));
         }
 
-        // The crate pads each cell on both sides; one leading space would be in the way of `cut`.
+        // `comfy_table` pads each cell on both sides. Remove the leading space, which would get in
+        // the way of tools such as `cut`.
         let mut out: String = self.lead.iter().map(|line| format!("{line}\n")).collect();
         for line in table.lines() {
             out.push_str(line.strip_prefix(' ').unwrap_or(&line).trim_end());

@@ -1,14 +1,20 @@
-//! One YAML document.
+//! The `yaml` output format: one YAML document.
 
 use saltern_wire::Value;
 use saltern_wire::value::is_hidden;
 
-/// `value` in block style, ended. JSON is YAML: it stands in for what the writer refuses, and for
-/// what it would write in letters that cannot be seen.
+/// Formats `value` as block-style YAML with a final newline.
+///
+/// Falls back to JSON, which is also valid YAML, if the YAML serializer fails or its output
+/// contains invisible characters.
 pub fn text(value: &Value) -> String {
     match serde_saphyr::to_string(value) {
-        Ok(text) if text.chars().all(|letter| letter == '\n' || !is_hidden(letter)) => {
-            if text.ends_with('\n') { text } else { text + "\n" }
+        Ok(text) if text.chars().all(|character| character == '\n' || !is_hidden(character)) => {
+            if text.ends_with('\n') {
+                text
+            } else {
+                text + "\n"
+            }
         }
         Ok(_) | Err(_) => super::json::text(value),
     }
@@ -23,7 +29,10 @@ mod tests {
     fn reads_back_as_what_was_written() {
         for value in [
             json!({"web-a": {"return": true, "retcode": 0}, "list": [1, "two", null, 3.5]}),
-            json!({"tricky": ["true", "12", "null", "a: b", "# no", "x\ny\n", "", "-", "é", "\u{1b}[31m", "\u{9b}31m", "\u{202e}gpj", "0x1f", "1e3"]}),
+            json!({"tricky": [
+                "true", "12", "null", "a: b", "# no", "x\ny\n", "", "-", "é",
+                "\u{1b}[31m", "\u{9b}31m", "\u{202e}gpj", "0x1f", "1e3",
+            ]}),
             json!("text"),
             json!([]),
         ] {

@@ -1,15 +1,16 @@
-//! What watches a cluster names only what there is: Grafana's dashboard and Prometheus' rules speak
-//! of metrics that a master shows, of records that a rule makes and of runbooks that stand in the
-//! repository; and `promtool` finds nothing wrong.
+//! Checks the shipped Grafana dashboard and Prometheus rules.
 //!
-//! `ops/deploy/prometheus/metrics.txt` says what there is.
-//! `jepsen/tests/real/members/monitoring.rs` compares it with a running master.
+//! They may refer only to metrics that a master exports and to series that a recording rule
+//! creates. Every alert must name a runbook, and `promtool` must accept all files.
+//!
+//! `ops/deploy/prometheus/metrics.txt` lists the exported metrics.
+//! `jepsen/tests/real/members/monitoring.rs` compares that list with a running master.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// Suffixes that a histogram's series bear behind the name of the metric.
+/// The suffixes that Prometheus appends to a histogram's name to form its series.
 const OF_HISTOGRAMS: [&str; 3] = ["_bucket", "_sum", "_count"];
 
 /// Returns the location of `path`, which is relative to `ops/deploy`.
@@ -21,15 +22,17 @@ fn read(path: &str) -> String {
     std::fs::read_to_string(deployment_file(path)).unwrap_or_else(|error| panic!("{path}: {error}"))
 }
 
-/// The words of a text that are names of Saltern's metrics, or of records of its rules.
+/// Returns all words in `text` that look like the name of a Saltern metric or recording rule.
 fn named(text: &str) -> BTreeSet<String> {
-    let is_word = |letter: char| letter.is_ascii_alphanumeric() || matches!(letter, '_' | ':');
-    let words = text.split(|letter| !is_word(letter));
+    let is_name_character =
+        |character: char| character.is_ascii_alphanumeric() || matches!(character, '_' | ':');
+    let words = text.split(|character| !is_name_character(character));
     let is_name = |word: &&str| word.starts_with("saltern_") || word.contains(":saltern_");
     words.filter(is_name).map(str::to_owned).collect()
 }
 
-/// The names that a master shows, one a line behind its kind.
+/// Returns the names of the metrics that a master exports. Each line of `metrics.txt` holds a
+/// metric's type and then its name.
 fn metrics() -> BTreeSet<String> {
     let text = read("prometheus/metrics.txt");
     let lines = text.lines().filter(|line| !line.starts_with('#') && !line.is_empty());
@@ -38,7 +41,7 @@ fn metrics() -> BTreeSet<String> {
         .collect()
 }
 
-/// The records of the rules.
+/// Returns the names of the series that the recording rules create.
 fn records() -> BTreeSet<String> {
     let text = read("prometheus/recording.yaml");
     text.lines()
@@ -47,14 +50,15 @@ fn records() -> BTreeSet<String> {
         .collect()
 }
 
-/// What is spoken of and does not exist.
+/// Returns the metric names in `text` that are neither in `metrics` (with or without a histogram
+/// suffix) nor in `records`.
 fn unknown(text: &str, metrics: &BTreeSet<String>, records: &BTreeSet<String>) -> Vec<String> {
     let exists = |name: &String| {
         metrics.contains(name)
             || records.contains(name)
             || OF_HISTOGRAMS
                 .iter()
-                .any(|end| name.strip_suffix(end).is_some_and(|name| metrics.contains(name)))
+                .any(|suffix| name.strip_suffix(suffix).is_some_and(|name| metrics.contains(name)))
     };
     named(text).into_iter().filter(|name| !exists(name)).collect()
 }
@@ -76,6 +80,7 @@ fn dashboards_and_rules_name_only_what_there_is() {
         assert_eq!(unknown(&text, &metrics, &records), Vec::<String>::new(), "{path}");
     }
 
+    // Verify that the check itself detects a metric that does not exist.
     let made_up = "rate(saltern_nothing_total[5m]) + saltern_api_request_duration_seconds_bucket";
     assert_eq!(
         unknown(made_up, &metrics, &records),
@@ -101,11 +106,12 @@ fn the_dashboard_is_whole() {
             "{title}"
         );
 
-        let place = &panel["gridPos"];
-        let x = place["x"].as_u64();
-        let w = place["w"].as_u64();
+        // Grafana's grid is 24 columns wide.
+        let position = &panel["gridPos"];
+        let x = position["x"].as_u64();
+        let width = position["w"].as_u64();
         assert!(
-            x.zip(w).is_some_and(|(x, w)| x + w <= 24),
+            x.zip(width).is_some_and(|(x, width)| x + width <= 24),
             "{title} stands outside of the dashboard"
         );
     }
@@ -130,8 +136,8 @@ fn every_alert_says_what_to_do() {
         let name = rule["alert"].as_str().expect("a name");
         let severity = rule["labels"]["severity"].as_str();
         assert!(matches!(severity, Some("critical" | "warning" | "info")), "{name}: {severity:?}");
-        for note in ["summary", "description", "runbook"] {
-            assert!(rule["annotations"][note].is_string(), "{name} has no {note}");
+        for annotation in ["summary", "description", "runbook"] {
+            assert!(rule["annotations"][annotation].is_string(), "{name} has no {annotation}");
         }
 
         assert!(
@@ -143,7 +149,8 @@ fn every_alert_says_what_to_do() {
     assert!(count > 10, "{count}");
 }
 
-/// Where `ops/setup --tests` puts it, or any other.
+/// Returns a command that runs `promtool` from `PATH` in the directory of the Prometheus files.
+/// `ops/setup --tests` installs the program.
 fn promtool() -> Command {
     let mut command = Command::new("promtool");
     command.current_dir(deployment_file("prometheus"));
@@ -157,15 +164,15 @@ fn promtool_finds_nothing_wrong() {
         &["test", "rules", "rules_test.yaml"],
         &["check", "config", "--syntax-only", "scrape.yaml"],
     ] {
-        let checked = promtool()
+        let output = promtool()
             .args(arguments)
             .output()
             .expect("there is no promtool: run ops/setup --tests, which installs it");
-        let said = [checked.stdout, checked.stderr].concat();
+        let messages = [output.stdout, output.stderr].concat();
         assert!(
-            checked.status.success(),
+            output.status.success(),
             "promtool {arguments:?}:\n{}",
-            String::from_utf8_lossy(&said)
+            String::from_utf8_lossy(&messages)
         );
     }
 }

@@ -1,5 +1,5 @@
-//! Ctrl-C, SIGTERM, a terminal that goes away and a reader who has gone: whatever `saltern` is at,
-//! it ends at once, in order, and with the code that says so.
+//! Tests how `saltern` reacts to Ctrl-C, SIGTERM, a closed terminal (SIGHUP) and a closed stdout.
+//! In each case it must stop promptly, clean up, and exit with the matching code.
 
 use crate::master::{Asked, Master, Reply, Then, answer, refuse};
 use crate::waiting::{JID, returned, script};
@@ -11,13 +11,14 @@ use std::time::Duration;
 use tokio::io::AsyncReadExt;
 use tokio::process::{Child, Command};
 
-/// Longest that anything may take on a machine that does much else.
+/// The timeout for any step of these tests. It is generous because the machine may be busy.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-fn start(program: &Path, server: &str, words: &[&str]) -> Child {
+/// Starts `program` against the master at `server`, with a clean environment and piped output.
+fn start(program: &Path, server: &str, arguments: &[&str]) -> Child {
     let mut command = Command::new(program);
     command
-        .args(words)
+        .args(arguments)
         .env_clear()
         .env("SALTERN_SERVER", server)
         .env("NO_COLOR", "1")
@@ -36,6 +37,7 @@ fn send(child: &Child, signal: Signal) {
     kill_process(Pid::from_raw(id).expect("a process"), signal).expect("it runs");
 }
 
+/// Waits for `child` to exit. Returns its exit code (`None` if a signal killed it) and its stderr.
 async fn ended(child: Child) -> (Option<i32>, String) {
     let output = tokio::time::timeout(PATIENCE, child.wait_with_output())
         .await
@@ -44,8 +46,8 @@ async fn ended(child: Child) -> (Option<i32>, String) {
     (output.status.code(), String::from_utf8_lossy(&output.stderr).into_owned())
 }
 
-/// A job of which one minion never returns: both programs print the other's return at once, and
-/// name the job as they go.
+/// Interrupts `saltern run` and `salt` while one of two minions has not returned. Both programs
+/// must have printed the other minion's return already, and must show how to look up the job later.
 #[tokio::test]
 async fn a_job_that_goes_on_is_named() {
     let dir = tempfile::tempdir().expect("a directory");
@@ -60,88 +62,99 @@ async fn a_job_that_goes_on_is_named() {
     let saltern = Path::new(env!("CARGO_BIN_EXE_saltern"));
     std::os::unix::fs::symlink(saltern, &salt).expect("a link");
 
-    let shown = "web-a:\n    True\n";
-    for (program, words, look_up) in [
+    let first_return = "web-a:\n    True\n";
+    for (program, arguments, lookup_hint) in [
         (saltern, vec!["run", "-t", "600", "*", "test.ping"], format!("saltern job show {JID}")),
         (&salt, vec!["-t", "600", "*", "test.ping"], format!("salt-run jobs.lookup_jid {JID}")),
     ] {
         for (signal, code) in [(Signal::INT, 130), (Signal::TERM, 143), (Signal::HUP, 129)] {
-            let mut child = start(program, &server, &words);
-            let mut out = vec![0; shown.len()];
+            // Wait until the first return has been printed.
+            let mut child = start(program, &server, &arguments);
+            let mut out = vec![0; first_return.len()];
             let read = child.stdout.as_mut().expect("piped").read_exact(&mut out);
             tokio::time::timeout(PATIENCE, read).await.expect("in time").expect("a return");
-            assert_eq!(String::from_utf8_lossy(&out), shown);
+            assert_eq!(String::from_utf8_lossy(&out), first_return);
 
+            // The exit code is 128 plus the number of the signal.
             send(&child, signal);
-            let (ended, said) = ended(child).await;
+            let (exit_code, stderr) = ended(child).await;
             assert!(
-                ended == Some(code) && said.contains(&look_up),
-                "{words:?} {signal:?}: {ended:?} {said}"
+                exit_code == Some(code) && stderr.contains(&lookup_hint),
+                "{arguments:?} {signal:?}: {exit_code:?} {stderr}"
             );
         }
     }
 }
 
-/// What is only watched ends as it is meant to.
+/// A signal is the normal way to stop a command that watches, so the command exits with 0 and
+/// prints no error.
 #[tokio::test]
 async fn what_is_watched_ends_well() {
     let dir = tempfile::tempdir().expect("a directory");
     let event = json!({
-        "tag": "salt/job/new", "revision": 7, "position": 0, "time": 1_795_392_398_296_430_u64, "data": {},
+        "tag": "salt/job/new", "revision": 7, "position": 0,
+        "time": 1_795_392_398_296_430_u64, "data": {},
     });
     let master =
-        Master::start(dir.path(), "m1", move |asked| match asked.line.contains("/v1/events") {
+        Master::start(dir.path(), "m1", move |request| match request.line.contains("/v1/events") {
             true => Reply::Events(vec![event.clone()], Then::Silence),
             false => answer(json!([])),
         });
     let server = format!("unix://{}", master.path.display());
-    let run = dir.path().join("salt-run");
+    let salt_run = dir.path().join("salt-run");
     let saltern = Path::new(env!("CARGO_BIN_EXE_saltern"));
-    std::os::unix::fs::symlink(saltern, &run).expect("a link");
+    std::os::unix::fs::symlink(saltern, &salt_run).expect("a link");
 
-    for (program, words) in [
+    for (program, arguments) in [
         (saltern, vec!["event", "watch"]),
         (saltern, vec!["key", "list", "-o", "json", "--watch=1h"]),
-        (&run, vec!["state.event"]),
+        (&salt_run, vec!["state.event"]),
     ] {
         for signal in [Signal::INT, Signal::TERM, Signal::HUP] {
-            let mut child = start(program, &server, &words);
+            // Send the signal only after the first byte of output shows that the command is
+            // running.
+            let mut child = start(program, &server, &arguments);
             let read = child.stdout.as_mut().expect("piped").read_u8();
             tokio::time::timeout(PATIENCE, read)
                 .await
                 .expect("in time")
                 .expect("it shows something");
             send(&child, signal);
-            let (ended, said) = ended(child).await;
-            assert_eq!((ended, said.as_str()), (Some(0), ""), "{words:?} {signal:?}");
+
+            let (exit_code, stderr) = ended(child).await;
+            assert_eq!((exit_code, stderr.as_str()), (Some(0), ""), "{arguments:?} {signal:?}");
         }
     }
 }
 
-/// `nohup` is a wish: the terminal goes, and the program stays until a signal asks it to end.
+/// If `saltern` is started with SIGHUP ignored, as under `nohup`, it keeps running when the
+/// terminal closes. SIGTERM still stops it.
 #[tokio::test]
 async fn what_was_told_to_outlive_its_terminal_does() {
     let dir = tempfile::tempdir().expect("a directory");
     let event = json!({
-        "tag": "salt/job/new", "revision": 7, "position": 0, "time": 1_795_392_398_296_430_u64, "data": {},
+        "tag": "salt/job/new", "revision": 7, "position": 0,
+        "time": 1_795_392_398_296_430_u64, "data": {},
     });
     let events = move |_: &Asked| Reply::Events(vec![event.clone()], Then::Silence);
     let master = Master::start(dir.path(), "m1", events);
     let server = format!("unix://{}", master.path.display());
+
     let script = "trap '' HUP; exec \"$0\" event watch";
     let mut child =
         start(Path::new("/bin/sh"), &server, &["-c", script, env!("CARGO_BIN_EXE_saltern")]);
     let read = child.stdout.as_mut().expect("piped").read_u8();
     tokio::time::timeout(PATIENCE, read).await.expect("in time").expect("it shows something");
+
     send(&child, Signal::HUP);
-    let stays = tokio::time::timeout(Duration::from_secs(1), child.wait()).await;
-    assert!(stays.is_err(), "it ended: {stays:?}");
+    let exit = tokio::time::timeout(Duration::from_secs(1), child.wait()).await;
+    assert!(exit.is_err(), "it ended: {exit:?}");
 
     send(&child, Signal::TERM);
     assert_eq!(ended(child).await, (Some(0), String::new()));
 }
 
-/// An archive that was on its way leaves nothing behind.
+/// Interrupting `snapshot save` during the download leaves neither the backup nor its `.part` file.
 #[tokio::test]
 async fn half_an_archive_is_taken_away() {
     let dir = tempfile::tempdir().expect("a directory");
@@ -154,27 +167,30 @@ async fn half_an_archive_is_taken_away() {
         &server,
         &["snapshot", "save", &file.display().to_string()],
     );
-    let begun = async {
+
+    let download_started = async {
         while !part.exists() {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
-    tokio::time::timeout(PATIENCE, begun).await.expect("it begins");
+    tokio::time::timeout(PATIENCE, download_started).await.expect("it begins");
     send(&child, Signal::TERM);
-    let (ended, said) = ended(child).await;
+
+    let (exit_code, stderr) = ended(child).await;
     assert!(
-        ended == Some(143) && said.contains("interrupted: nothing was kept"),
-        "{ended:?} {said}"
+        exit_code == Some(143) && stderr.contains("interrupted: nothing was kept"),
+        "{exit_code:?} {stderr}"
     );
     assert!(!part.exists() && !file.exists(), "something is left");
 }
 
-/// Stdout is closed: a code of its own, and not a word.
+/// If the reader of its stdout is gone, `saltern` exits with 141 (as for SIGPIPE) and prints no
+/// error.
 #[tokio::test]
 async fn a_reader_who_has_gone_is_no_error_to_talk_about() {
     let dir = tempfile::tempdir().expect("a directory");
     let master = Master::start(dir.path(), "m1", |_| answer(json!([])));
-    for words in [
+    for arguments in [
         &["completion", "bash"][..],
         &["key", "list", "-o", "json"],
         &["key", "list", "-o", "json", "--watch"],
@@ -183,7 +199,7 @@ async fn a_reader_who_has_gone_is_no_error_to_talk_about() {
         drop(reader);
         let mut command = Command::new(env!("CARGO_BIN_EXE_saltern"));
         command
-            .args(words)
+            .args(arguments)
             .env_clear()
             .env("SALTERN_SERVER", format!("unix://{}", master.path.display()));
 
@@ -193,6 +209,6 @@ async fn a_reader_who_has_gone_is_no_error_to_talk_about() {
             .stderr(Stdio::piped())
             .spawn()
             .expect("it starts");
-        assert_eq!(ended(child).await, (Some(141), String::new()), "{words:?}");
+        assert_eq!(ended(child).await, (Some(141), String::new()), "{arguments:?}");
     }
 }

@@ -1,5 +1,5 @@
-//! Messages that no test of another file meets: each is provoked here, says what to do, and ends
-//! with its code.
+//! Tests the error messages that no other test file triggers. Each error must explain what to do
+//! and exit with the right code.
 
 use crate::master::{Master, Reply, Then, answer, refuse};
 use crate::shell::{saltern, saltern_with};
@@ -16,11 +16,14 @@ async fn files_that_are_there_already_are_not_written_over() {
     let path = file.display().to_string();
     let master = Master::start(dir.path(), "m1", |_| answer(json!({})));
     let server = master.server();
-    for (words, part) in [
+    for (arguments, message) in [
         (vec!["snapshot", "save", &path], "exists: choose another name, or add --force"),
         (vec!["debug", "bundle", &path], "exists: choose another name"),
     ] {
-        saltern(&[&[server.as_str()], words.as_slice()].concat()).await.is(64, "").says(part);
+        saltern(&[&[server.as_str()], arguments.as_slice()].concat())
+            .await
+            .is(64, "")
+            .says(message);
     }
     assert_eq!(std::fs::read_to_string(&file).expect("there"), "kept");
 }
@@ -33,6 +36,8 @@ async fn what_cannot_be_used_is_named_with_the_remedy() {
     let empty = empty.display().to_string();
     let fingerprint = "ab".repeat(32);
     let https = ["--server=https://127.0.0.1:1", "--ca-fingerprint", &fingerprint];
+
+    // An empty token file, a malformed token and a missing CA file.
     saltern(&[&https[..], &["--token-file", &empty, "key", "list"]].concat())
         .await
         .is(64, "")
@@ -45,16 +50,22 @@ async fn what_cannot_be_used_is_named_with_the_remedy() {
         .await
         .is(64, "")
         .says("give a PEM file with the cluster's CA certificate");
+
+    // Too many servers.
     let many = vec!["/a"; 65].join(",");
     saltern(&["--server", &many, "key", "list"])
         .await
         .is(64, "")
         .says("servers are named; name 1 to");
+
+    // An unknown setting.
     let master = Master::start(dir.path(), "m1", |_| answer(json!({"job_ttl_ms": 1})));
     saltern(&[&master.server(), "config", "get", "jobttl"])
         .await
         .is(64, "")
         .says("there is no setting");
+
+    // Options that do not apply to the command, and `top` without a terminal.
     saltern(&[&master.server(), "key", "accept", "web-a", "--watch"])
         .await
         .is(64, "")
@@ -81,15 +92,16 @@ async fn a_full_disk_behind_stdout_is_an_error_of_its_own() {
         .stdout(full)
         .stderr(Stdio::piped());
     let output = command.spawn().expect("it starts").wait_with_output().await.expect("it ends");
-    let said = String::from_utf8_lossy(&output.stderr);
+    let stderr = String::from_utf8_lossy(&output.stderr);
     assert!(
-        output.status.code() == Some(74) && said.contains("cannot write: "),
-        "{:?}: {said}",
+        output.status.code() == Some(74) && stderr.contains("cannot write: "),
+        "{:?}: {stderr}",
         output.status
     );
 }
 
-/// A stream that breaks in the middle is said with `-v`, and the next master tells the rest.
+/// With `-v`, `saltern run` reports that a job's event stream broke and that it tries the next
+/// master.
 #[tokio::test]
 async fn a_stream_that_breaks_off_is_said() {
     let dir = tempfile::tempdir().expect("a directory");
@@ -108,29 +120,39 @@ async fn a_stream_that_breaks_off_is_said() {
 #[tokio::test]
 async fn the_doctor_counts_what_is_wrong() {
     let dir = tempfile::tempdir().expect("a directory");
-    let ends = json!({"fanout": "127.0.0.1:1", "session": "127.0.0.1:1", "mesh": "127.0.0.1:1", "api": "127.0.0.1:1"});
+
+    // The fake cluster has two problems: no quorum, and a master whose ports are closed.
+    let endpoints = json!({
+        "fanout": "127.0.0.1:1", "session": "127.0.0.1:1",
+        "mesh": "127.0.0.1:1", "api": "127.0.0.1:1",
+    });
     let member = json!({
-        "id": 1, "name": "m1", "role": "leader", "state": "active", "region": "", "zone": "", "reachable": true, "endpoints": ends,
+        "id": 1, "name": "m1", "role": "leader", "state": "active", "region": "", "zone": "",
+        "reachable": true, "endpoints": endpoints,
     });
     let status = json!({
-        "cluster": "00".repeat(16), "ca_fingerprint": "ab".repeat(32), "quorum": false, "failure_tolerance": 0, "leader": null,
-        "term": 2, "members": [member], "minions_accepted": 2, "minions_connected": 2, "jobs_open": 0, "level": 1, "master_list": [1, 4],
+        "cluster": "00".repeat(16), "ca_fingerprint": "ab".repeat(32), "quorum": false,
+        "failure_tolerance": 0, "leader": null, "term": 2, "members": [member],
+        "minions_accepted": 2, "minions_connected": 2, "jobs_open": 0, "level": 1,
+        "master_list": [1, 4],
     });
     let minions = json!({"minions": [], "masters_heard": 1, "masters_all": 1});
-    let script = move |asked: &crate::master::Asked| {
-        answer(if asked.line.contains("/v1/minions") { &minions } else { &status }.clone())
+    let script = move |request: &crate::master::Asked| {
+        answer(if request.line.contains("/v1/minions") { &minions } else { &status }.clone())
     };
     let master = Master::start(dir.path(), "m1", script);
-    let ended = saltern(&[&master.server(), "doctor", "--no-local"]).await;
+
+    let output = saltern(&[&master.server(), "doctor", "--no-local"]).await;
     assert!(
-        ended.code == 1 && ended.out.contains("ERROR quorum of cluster: quorum NO"),
-        "{ended:?}"
+        output.code == 1 && output.out.contains("ERROR quorum of cluster: quorum NO"),
+        "{output:?}"
     );
-    assert!(ended.out.contains("ERROR ports of m1: not reached from here"), "{ended:?}");
-    ended.says("ERROR: 2 things are wrong");
+    assert!(output.out.contains("ERROR ports of m1: not reached from here"), "{output:?}");
+    output.says("ERROR: 2 things are wrong");
 }
 
-/// Every answer anew, one document after the other, until stdout is closed.
+/// With `--watch` and JSON output, a read-only command runs repeatedly and prints one document per
+/// run.
 #[tokio::test]
 async fn a_watched_read_is_repeated() {
     use tokio::io::{AsyncBufReadExt, BufReader};
@@ -139,12 +161,16 @@ async fn a_watched_read_is_repeated() {
     let master = Master::start(dir.path(), "m1", |_| answer(json!([])));
     let reports = dir.path().join("reports").display().to_string();
 
-    // One that shares its session with every repetition, and one that asks by itself.
-    for (words, asks) in
+    // `key list` sends a request for each repetition over one shared session. `drill report` reads
+    // local files and needs no master.
+    for (arguments, min_requests) in
         [(vec!["key", "list"], 3), (vec!["drill", "report", "--reports", &reports], 0)]
     {
         let mut command = tokio::process::Command::new(env!("CARGO_BIN_EXE_saltern"));
-        command.args([&master.server(), "-o", "json", "--watch=300ms"]).args(&words).env_clear();
+        command
+            .args([&master.server(), "-o", "json", "--watch=300ms"])
+            .args(&arguments)
+            .env_clear();
 
         let mut child = command
             .stdin(Stdio::null())
@@ -156,10 +182,14 @@ async fn a_watched_read_is_repeated() {
         for _ in 0..3 {
             let line =
                 tokio::time::timeout(std::time::Duration::from_secs(60), lines.next_line()).await;
-            assert_eq!(line.expect("in time").expect("a line").as_deref(), Some("[]"), "{words:?}");
+            assert_eq!(
+                line.expect("in time").expect("a line").as_deref(),
+                Some("[]"),
+                "{arguments:?}"
+            );
         }
 
-        assert!(master.asked().len() >= asks);
+        assert!(master.asked().len() >= min_requests);
         child.kill().await.expect("it runs");
     }
 }

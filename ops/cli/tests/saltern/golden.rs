@@ -1,8 +1,11 @@
-//! Salt's programs in front of masters that answer what Salt's own master had recorded: every
-//! transcript of a real Salt is met byte for byte, or replaced in
-//! `ops/docs/reference/differences-from-salt.md`.
+//! Compares the output of `salt`, `salt-key` and `salt-run` with transcripts recorded from real
+//! Salt.
 //!
-//! A transcript is stdout, then stderr, then the exit code.
+//! Each recorded command runs against a fake master that serves the same data as Salt's master did.
+//! The output must match byte for byte, unless `ops/docs/reference/differences-from-salt.md`
+//! documents a different output.
+//!
+//! A command's transcript consists of its stdout, its stderr and its exit code, in that order.
 
 use crate::master::{Asked, Master, Reply, Then, answer, refuse};
 use crate::waiting::{done, returned};
@@ -18,7 +21,7 @@ const TRANSCRIPTS: [&str; 2] =
 
 const DIFFERENCES: &str = include_str!("../../../docs/reference/differences-from-salt.md");
 
-/// Jobs whose number the transcript shows.
+/// The commands whose transcript shows a jid, each with that jid.
 const JIDS: [(&str, &str); 5] = [
     ("salt -v web-a cmd.run_all echo hi", "20261123000517940496"),
     ("salt -b 1 * test.ping", "20261123000531329794"),
@@ -27,21 +30,23 @@ const JIDS: [(&str, &str); 5] = [
     ("salt -t 5 * test.ping --summary", "20261123000712754618"),
 ];
 
-/// One command of a transcript, and everything that came of it.
+/// One command from a Salt transcript, with its recorded output and exit code.
 struct Block {
     command: String,
     output: String,
 }
 
+/// Splits the transcripts into commands. A command begins with a `$ ` line, and its output ends
+/// with an `[rc=N]` line.
 fn blocks() -> Vec<Block> {
     let mut blocks = Vec::new();
     for transcript in TRANSCRIPTS {
-        let mut open: Option<Block> = None;
+        let mut current: Option<Block> = None;
         for line in transcript.lines() {
             if let Some(command) = line.strip_prefix("$ ") {
-                open = Some(Block { command: command.to_owned(), output: String::new() });
-            } else if let Some(mut block) = open.take() {
-                // Python's own complaints.
+                current = Some(Block { command: command.to_owned(), output: String::new() });
+            } else if let Some(mut block) = current.take() {
+                // Drop Python's warnings about unclosed resources.
                 if !line.starts_with("[WARNING ] unclosed")
                     && !line.starts_with("unclosed MasterMinion")
                 {
@@ -52,19 +57,19 @@ fn blocks() -> Vec<Block> {
                     block.output = without_runners(&block.output);
                     blocks.push(block);
                 } else {
-                    open = Some(block);
+                    current = Some(block);
                 }
             }
         }
 
-        blocks.extend(open);
+        blocks.extend(current);
     }
 
     blocks
 }
 
-/// A list of jobs without Salt's own runners, which are no jobs here: each job begins at the left
-/// edge.
+/// Removes the first runner job from Salt's recorded job list, because Saltern does not store
+/// runner calls as jobs. Each job in the list begins with an unindented jid (`2026…`).
 fn without_runners(output: &str) -> String {
     let Some(at) = output.find("        runner.") else { return output.to_owned() };
     let begin = output[..at].rfind("\n2026").map_or(0, |before| before + 1);
@@ -72,7 +77,8 @@ fn without_runners(output: &str) -> String {
     format!("{}{}", &output[..begin], &output[end..])
 }
 
-/// What is printed instead of a transcript; `None` inside if nothing is compared.
+/// Returns the commands for which `differences-from-salt.md` documents a difference, each with
+/// Saltern's expected output. The output is `None` if the command is not to be compared at all.
 fn replaced() -> BTreeMap<String, Option<String>> {
     let sections = DIFFERENCES.split("\n### $ ").skip(1);
     sections
@@ -85,7 +91,8 @@ fn replaced() -> BTreeMap<String, Option<String>> {
         .collect()
 }
 
-/// The words of a command as it was typed: the transcript does not show the quotes.
+/// Splits a recorded command into arguments. The transcript omits quotes, so everything after
+/// `cmd.run` or `cmd.run_all` is joined into one argument.
 fn words(command: &str) -> Vec<String> {
     let words: Vec<String> = command.split(' ').map(str::to_owned).collect();
     match words.iter().position(|word| word.starts_with("cmd.run")) {
@@ -94,7 +101,8 @@ fn words(command: &str) -> Vec<String> {
     }
 }
 
-/// Who returned what, in the order of the transcript.
+/// Returns the `return` events that the fake master sends for `command`, in the order in which the
+/// transcript shows the minions.
 fn returns(command: &str) -> Vec<Value> {
     let both = |first: &str, second: &str, value: Value, code: i32| {
         vec![returned(first, value.clone(), code), returned(second, value, code)]
@@ -126,21 +134,23 @@ fn returns(command: &str) -> Vec<Value> {
     }
 }
 
-/// The run of the transcript, with these changes of its file, and with second and duration of each
-/// state.
-fn state_run(of_file: Value, times: [(&str, f64); 3]) -> Vec<Value> {
+/// Returns the `return` event for the transcript's `state.apply`, which has three states.
+/// `file_changes` are the changes of the file state. `times` gives each state's start (the seconds
+/// after 00:05) and its duration in milliseconds.
+fn state_run(file_changes: Value, times: [(&str, f64); 3]) -> Vec<Value> {
     let pretended =
         json!({"testing": {"old": "Unchanged", "new": "Something pretended to change"}});
     let states = [
         (
             "file_|-/srv/demo/demo-web-a_|-/srv/demo/demo-web-a_|-managed",
             "File /srv/demo/demo-web-a updated",
-            of_file,
+            file_changes,
         ),
         ("test_|-ok_|-ok_|-succeed_with_changes", "Success!", pretended),
         ("test_|-bad_|-bad_|-fail_without_changes", "Failure!", json!({})),
     ];
 
+    // List the states in reverse, so that the output must sort them by `__run_num__`.
     let run = states.into_iter().zip(times).enumerate().rev().map(
         |(number, ((tag, comment, changes), (second, ms)))| {
             let state = json!({
@@ -154,7 +164,8 @@ fn state_run(of_file: Value, times: [(&str, f64); 3]) -> Vec<Value> {
     vec![returned("web-a", run.collect(), 2)]
 }
 
-/// A batch with one minion at a time.
+/// Returns a progress event for a batch of size 1, in which `held` minions wait for a slot and
+/// `running` minions have one.
 fn batch(held: u32, running: u32) -> Value {
     let policy = BatchPolicy {
         size: BatchSize::Minions(1),
@@ -177,12 +188,15 @@ fn batch(held: u32, running: u32) -> Value {
     event
 }
 
-/// The job as it is looked up: in a batch the second look is after the second turn.
-fn record(command: &str, jid: &str, looks: &AtomicUsize) -> Reply {
-    let look = looks.fetch_add(1, Ordering::SeqCst);
+/// Returns the fake master's response to a lookup of the job, and counts the lookup in `lookups`.
+///
+/// In a batch, the first lookup shows `web-b` started and `web-a` held back, and later lookups show
+/// `web-a` started. For other commands, `web-b` has not returned.
+fn record(command: &str, jid: &str, lookups: &AtomicUsize) -> Reply {
+    let earlier_lookups = lookups.fetch_add(1, Ordering::SeqCst);
     let waiting =
         |minion: &str| json!({"minion": minion, "state": "waiting", "reason": "not delivered yet"});
-    let missing = match (command.starts_with("salt -b"), look) {
+    let missing = match (command.starts_with("salt -b"), earlier_lookups) {
         (true, 0) => {
             vec![
                 json!({"minion": "web-a", "state": "held", "reason": "its turn has not come"}),
@@ -194,42 +208,45 @@ fn record(command: &str, jid: &str, looks: &AtomicUsize) -> Reply {
     };
 
     answer(json!({
-        "jid": jid, "fun": "test.ping", "arguments": [], "target": {"kind": "glob", "expression": "*"}, "user": "root",
+        "jid": jid, "fun": "test.ping", "arguments": [],
+        "target": {"kind": "glob", "expression": "*"}, "user": "root",
         "opened": 1_795_392_398_296_430_u64, "state": "open", "targeted": 2, "returned": 1,
         "master": "m1", "minions": ["web-a", "web-b"], "returns": {}, "missing": missing,
     }))
 }
 
-/// What the master answers during a command.
+/// Returns the request handler of a fake master that serves the data Salt had when it printed
+/// `output` for `command`.
 fn script(command: String, output: String) -> impl Fn(&Asked) -> Reply + Send + Sync + 'static {
     let jid = JIDS
         .iter()
-        .find(|(shown, _)| *shown == command)
+        .find(|(recorded, _)| *recorded == command)
         .map_or("20261123000501545086", |(_, jid)| jid);
 
-    let looks = AtomicUsize::new(0);
-    move |asked| match asked.line.split('?').next().unwrap_or_default() {
+    let lookups = AtomicUsize::new(0);
+    move |request| match request.line.split('?').next().unwrap_or_default() {
         "GET /v1/keys" => answer(json!([key("web-a"), key("web-b")])),
         "GET /v1/minions" => {
             minions(if output.contains("\"down\": [\n") { "disconnected" } else { "connected" })
         }
         "GET /v1/cluster/status" => status(),
-        "GET /v1/jobs" if asked.line.contains("active=true") => answer(json!({"jobs": []})),
+        "GET /v1/jobs" if request.line.contains("active=true") => answer(json!({"jobs": []})),
         "GET /v1/jobs" => answer(json!({"jobs": listed(&output)})),
-        "POST /v1/jobs" if asked.body["target"]["expression"] == "nope*" => {
+        "POST /v1/jobs" if request.body["target"]["expression"] == "nope*" => {
             refuse("no_match", "absent")
         }
         "POST /v1/jobs" => {
-            let all = asked.body["target"]["expression"] == "*";
-            answer(
-                json!({"jid": jid, "targeted": if all { vec!["web-a", "web-b"] } else { vec!["web-a"] }}),
-            )
+            let targets_all = request.body["target"]["expression"] == "*";
+            let targeted = if targets_all { vec!["web-a", "web-b"] } else { vec!["web-a"] };
+            answer(json!({"jid": jid, "targeted": targeted}))
         }
         line if line.ends_with("/events") => {
             let mut events = returns(&command);
             if command.starts_with("salt -b") {
                 events = [vec![batch(1, 1), batch(0, 1)], events].concat();
             }
+
+            // In the commands with a timeout, `web-b` never returns and the stream stays open.
             if command.starts_with("salt -t 5") {
                 return Reply::Events(events, Then::Silence);
             }
@@ -237,60 +254,78 @@ fn script(command: String, output: String) -> impl Fn(&Asked) -> Reply + Send + 
             events.push(done());
             Reply::Events(events, Then::End)
         }
-        line if line == format!("GET /v1/jobs/{jid}") => record(&command, jid, &looks),
-        _ => refuse("not_found", &asked.line),
+        line if line == format!("GET /v1/jobs/{jid}") => record(&command, jid, &lookups),
+        _ => refuse("not_found", &request.line),
     }
 }
 
 fn key(minion: &str) -> Value {
     let submitted = 1_795_392_390_290_128_u64;
-    json!({"minion": minion, "state": "accepted", "fingerprint": "ab".repeat(32), "submitted": submitted})
+    json!({
+        "minion": minion, "state": "accepted", "fingerprint": "ab".repeat(32),
+        "submitted": submitted,
+    })
 }
 
-fn minions(second: &str) -> Reply {
+/// Returns a minion list in which `web-a` is connected and `web-b` has the given presence.
+fn minions(web_b_presence: &str) -> Reply {
     let minion = |id: &str, presence: &str| json!({"id": id, "ordinal": 1, "presence": presence});
-    let minions = json!([minion("web-a", "connected"), minion("web-b", second)]);
+    let minions = json!([minion("web-a", "connected"), minion("web-b", web_b_presence)]);
     answer(json!({"minions": minions, "masters_heard": 1, "masters_all": 1}))
 }
 
 fn status() -> Reply {
     let member = json!({
-        "id": 1, "name": "vm_master", "role": "leader", "state": "active", "region": "", "zone": "", "reachable": true,
-        "endpoints": {"fanout": "127.0.0.1:4505", "session": "127.0.0.1:4506", "mesh": "127.0.0.1:4510", "api": "127.0.0.1:4511"},
+        "id": 1, "name": "vm_master", "role": "leader", "state": "active", "region": "",
+        "zone": "", "reachable": true,
+        "endpoints": {
+            "fanout": "127.0.0.1:4505", "session": "127.0.0.1:4506",
+            "mesh": "127.0.0.1:4510", "api": "127.0.0.1:4511",
+        },
     });
     let status = json!({
-        "cluster": "00".repeat(16), "ca_fingerprint": "ab".repeat(32), "quorum": true, "failure_tolerance": 0, "leader": "vm_master",
-        "term": 2, "members": [member], "minions_accepted": 2, "minions_connected": 2, "jobs_open": 0, "level": 1, "master_list": [1, 4],
+        "cluster": "00".repeat(16), "ca_fingerprint": "ab".repeat(32), "quorum": true,
+        "failure_tolerance": 0, "leader": "vm_master", "term": 2, "members": [member],
+        "minions_accepted": 2, "minions_connected": 2, "jobs_open": 0, "level": 1,
+        "master_list": [1, 4],
     });
     Reply::Json(
         200,
-        json!({"revision": 7, "as_of": 1_795_392_390_290_128_u64, "master": "vm_master", "value": status}),
+        json!({
+            "revision": 7, "as_of": 1_795_392_390_290_128_u64, "master": "vm_master",
+            "value": status,
+        }),
     )
 }
 
-/// The jobs of Salt's list, newest first, as the API tells them.
+/// Parses Salt's recorded `jobs.list_jobs` output into the API's job summaries, newest first.
 fn listed(output: &str) -> Vec<Value> {
     let mut jobs: Vec<Value> = Vec::new();
     let mut heading = String::new();
     for line in output.lines().filter(|line| !line.starts_with('[')) {
         let text = line.trim_start();
+
+        // The indentation shows what a line is: a jid at 0, a field name at 4, a value beyond that.
         match line.len() - text.len() {
             0 => jobs.push(json!({
-                "jid": text.trim_end_matches(':'), "arguments": [], "state": "done", "targeted": 2, "returned": 2,
-                "target": {"kind": "glob", "expression": ""},
+                "jid": text.trim_end_matches(':'), "arguments": [], "state": "done",
+                "targeted": 2, "returned": 2, "target": {"kind": "glob", "expression": ""},
             })),
             4 => text.trim_end_matches(':').clone_into(&mut heading),
             _ => {
                 let job = jobs.last_mut().expect("a job");
                 let item = text.strip_prefix("- ");
                 match heading.as_str() {
-                    "Arguments" => job["arguments"].as_array_mut().expect("a list").push(json!(item)),
+                    "Arguments" => {
+                        job["arguments"].as_array_mut().expect("a list").push(json!(item))
+                    }
                     "Function" => job["fun"] = json!(text),
                     "StartTime" => job["opened"] = json!(micros(text)),
                     "Target" => {
                         let before = job["target"]["expression"].as_str().expect("text");
                         let comma = if before.is_empty() { "" } else { "," };
-                        job["target"]["expression"] = json!(format!("{before}{comma}{}", item.unwrap_or(text)));
+                        job["target"]["expression"] =
+                            json!(format!("{before}{comma}{}", item.unwrap_or(text)));
                     }
                     "Target-type" => job["target"]["kind"] = json!(text),
                     "User" => job["user"] = json!(text),
@@ -304,15 +339,17 @@ fn listed(output: &str) -> Vec<Value> {
     jobs
 }
 
+/// Parses a time in Salt's `StartTime` format into microseconds since the Unix epoch.
 fn micros(text: &str) -> i64 {
     let at = jiff::civil::DateTime::strptime("%Y, %b %d %H:%M:%S%.f", text).expect("Salt's time");
     at.to_zoned(jiff::tz::TimeZone::UTC).expect("a time").timestamp().as_microsecond()
 }
 
-/// Runs the built program under a name of Salt's: stdout, stderr and the exit code, as a
+/// Runs the compiled program against the socket `server`, through a symlink in `dir` that is named
+/// `arguments[0]` (such as `salt-key`). Returns stdout, stderr and the exit code in the format of a
 /// transcript.
-async fn transcript(dir: &Path, server: &Path, words: &[String]) -> String {
-    let program = dir.join(&words[0]);
+async fn transcript(dir: &Path, server: &Path, arguments: &[String]) -> String {
+    let program = dir.join(&arguments[0]);
     if !program.exists() {
         std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_saltern"), &program).expect("a link");
     }
@@ -321,10 +358,10 @@ async fn transcript(dir: &Path, server: &Path, words: &[String]) -> String {
     command
         .env_clear()
         .env("SALTERN_SERVER", format!("unix://{}", server.display()))
-        .args(&words[1..]);
+        .args(&arguments[1..]);
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
     let output = tokio::time::timeout(std::time::Duration::from_secs(120), command.output()).await;
-    let output = output.unwrap_or_else(|_| panic!("{words:?} did not end")).expect("it starts");
+    let output = output.unwrap_or_else(|_| panic!("{arguments:?} did not end")).expect("it starts");
     let out = String::from_utf8_lossy(&output.stdout);
     let err = String::from_utf8_lossy(&output.stderr);
     format!("{out}{err}[rc={}]\n", output.status.code().expect("it was not killed"))
@@ -332,13 +369,14 @@ async fn transcript(dir: &Path, server: &Path, words: &[String]) -> String {
 
 #[tokio::test]
 async fn every_transcript_is_met_or_replaced() {
-    let mut replaced = replaced();
+    let mut differences = replaced();
     let blocks = blocks();
     assert_eq!(blocks.len(), 26, "the transcripts have changed");
 
     let dir = tempfile::tempdir().expect("a directory");
     for (number, Block { command, output }) in blocks.into_iter().enumerate() {
-        let expect = match replaced.remove(&command) {
+        // Expect Salt's output, unless the documentation gives another one or excludes the command.
+        let expect = match differences.remove(&command) {
             Some(None) => continue,
             Some(Some(ours)) => {
                 assert_ne!(
@@ -354,7 +392,7 @@ async fn every_transcript_is_met_or_replaced() {
             Master::start(dir.path(), &format!("m{number}"), script(command.clone(), output));
         let mut words = words(&command);
         if command.contains("-t 5") {
-            // What is silent for ever is silent for a second.
+            // `web-b` never returns, so shorten the timeout from five seconds to one.
             words.iter_mut().filter(|word| *word == "5").for_each(|word| *word = "1".into());
         }
 
@@ -366,19 +404,25 @@ async fn every_transcript_is_met_or_replaced() {
         DIFFERENCES.contains("ERROR: 1 of 2 minions did not return: web-b (not delivered yet)")
     );
     assert!(
-        replaced.is_empty(),
+        differences.is_empty(),
         "differences-from-salt.md replaces what is in no transcript: {:?}",
-        replaced.keys()
+        differences.keys()
     );
 }
 
-/// Decisions name the keys and ask; without a terminal they are refused.
+/// `salt-key` lists the keys that it is about to change and selects each by id and fingerprint.
+/// Without `-y` it needs a terminal to ask for confirmation.
 #[tokio::test]
 async fn salt_key_says_what_it_would_do_and_decides_by_id_and_fingerprint() {
     let dir = tempfile::tempdir().expect("a directory");
     let master = Master::start(dir.path(), "m1", |asked| match asked.line.as_str() {
         "GET /v1/keys" => {
-            let pending = |minion: &str, digit: &str| json!({"minion": minion, "state": "pending", "fingerprint": digit.repeat(64), "submitted": 1});
+            let pending = |minion: &str, digit: &str| {
+                json!({
+                    "minion": minion, "state": "pending", "fingerprint": digit.repeat(64),
+                    "submitted": 1,
+                })
+            };
             answer(json!([key("old"), pending("web-a", "1"), pending("db", "2")]))
         }
         _ => {
@@ -389,46 +433,54 @@ async fn salt_key_says_what_it_would_do_and_decides_by_id_and_fingerprint() {
     });
 
     let words = |line: &str| line.split(' ').map(str::to_owned).collect::<Vec<_>>();
-    let meant = "The following keys are going to be accepted:\nUnaccepted Keys:\nweb-a\n";
-    let got = transcript(dir.path(), &master.path, &words("salt-key -y -a web*")).await;
-    assert_eq!(got, format!("{meant}Key for minion web-a accepted.\n[rc=0]\n"));
+    let preview = "The following keys are going to be accepted:\nUnaccepted Keys:\nweb-a\n";
+    let output = transcript(dir.path(), &master.path, &words("salt-key -y -a web*")).await;
+    assert_eq!(output, format!("{preview}Key for minion web-a accepted.\n[rc=0]\n"));
 
-    let asked =
-        master.asked().into_iter().map(|asked| (asked.line, asked.body)).collect::<Vec<_>>();
-    let body = json!({"select": {"key": {"minion": "web-a", "fingerprint": "1".repeat(64)}}, "include_decided": false});
-    assert_eq!(asked[1], ("POST /v1/keys/accept".to_owned(), body));
+    // The request names the exact key that was shown, not the glob.
+    let requests: Vec<_> =
+        master.asked().into_iter().map(|request| (request.line, request.body)).collect();
+    let body = json!({
+        "select": {"key": {"minion": "web-a", "fingerprint": "1".repeat(64)}},
+        "include_decided": false,
+    });
+    assert_eq!(requests[1], ("POST /v1/keys/accept".to_owned(), body));
 
-    let got = transcript(dir.path(), &master.path, &words("salt-key -a web*")).await;
+    // Without `-y` and without a terminal, nothing is accepted.
+    let output = transcript(dir.path(), &master.path, &words("salt-key -a web*")).await;
     assert!(
-        got.starts_with(meant)
-            && got.contains("stdin is not a terminal")
-            && got.ends_with("[rc=64]\n"),
-        "{got}"
+        output.starts_with(preview)
+            && output.contains("stdin is not a terminal")
+            && output.ends_with("[rc=64]\n"),
+        "{output}"
     );
 
-    let got = transcript(dir.path(), &master.path, &words("salt-key -y -d absent")).await;
+    let output = transcript(dir.path(), &master.path, &words("salt-key -y -d absent")).await;
     assert_eq!(
-        got,
+        output,
         "The key glob 'absent' does not match any accepted, unaccepted or rejected keys.\n[rc=2]\n"
     );
 
-    let got = transcript(dir.path(), &master.path, &words("salt-key -l pre --out=json")).await;
+    let output = transcript(dir.path(), &master.path, &words("salt-key -l pre --out=json")).await;
     assert_eq!(
-        got,
+        output,
         "{\n    \"minions_pre\": [\n        \"web-a\",\n        \"db\"\n    ]\n}\n[rc=0]\n"
     );
 
-    let got = transcript(dir.path(), &master.path, &words("salt-key -f db")).await;
-    assert_eq!(got, format!("Unaccepted Keys:\ndb:  {}\n[rc=0]\n", ["22"; 32].join(":")));
+    let output = transcript(dir.path(), &master.path, &words("salt-key -f db")).await;
+    assert_eq!(output, format!("Unaccepted Keys:\ndb:  {}\n[rc=0]\n", ["22"; 32].join(":")));
+
+    // Only the first command sent a write.
     assert_eq!(master.asked().iter().filter(|asked| asked.line.starts_with("POST")).count(), 1);
 }
 
-/// What no transcript shows: errors name the value and what to do.
+/// Covers errors that no Salt transcript shows. Each message must name the offending value or the
+/// fix.
 #[tokio::test]
 async fn what_salts_programs_refuse_is_named_with_what_to_do() {
     let dir = tempfile::tempdir().expect("a directory");
     let master = Master::start(dir.path(), "m1", |_| answer(json!([])));
-    for (line, code, part) in [
+    for (line, code, message) in [
         ("salt -N group * test.ping", 64, "does not take -N here: target by glob"),
         ("salt * test.ping -c /etc/other", 64, "SALTERN_SERVER"),
         ("salt * test.ping --out=fancy", 64, "newline_values_only"),
@@ -443,17 +495,22 @@ async fn what_salts_programs_refuse_is_named_with_what_to_do() {
         ("salt-run mine.get *", 64, "mine.get needs fun"),
         ("salt-key -f absent", 2, "The key glob 'absent' does not match any keys."),
     ] {
+        // Split at spaces, but keep the compound target `web* and` as one argument.
         let words: Vec<String> = line
             .replace("web* and", "web*\u{1}and")
             .split(' ')
             .map(|word| word.replace('\u{1}', " "))
             .collect();
-        let got = transcript(dir.path(), &master.path, &words).await;
-        assert!(got.ends_with(&format!("[rc={code}]\n")) && got.contains(part), "{line}:\n{got}");
+        let output = transcript(dir.path(), &master.path, &words).await;
+        assert!(
+            output.ends_with(&format!("[rc={code}]\n")) && output.contains(message),
+            "{line}:\n{output}"
+        );
     }
 
+    // A master that cannot be reached exits with 69.
     let absent = dir.path().join("absent");
-    let got =
+    let output =
         transcript(dir.path(), &absent, &["salt".into(), "*".into(), "test.ping".into()]).await;
-    assert!(got.contains("no master is reachable") && got.ends_with("[rc=69]\n"), "{got}");
+    assert!(output.contains("no master is reachable") && output.ends_with("[rc=69]\n"), "{output}");
 }

@@ -1,4 +1,4 @@
-//! The returns of state runs as they are printed: against what stock Salt printed, and through
+//! Tests the `highstate` outputter, both against output recorded from stock Salt and through
 //! `salt-call`.
 
 use clap::Parser;
@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 
+/// A command line that has only the options of the `highstate` outputter.
 #[derive(Parser)]
 struct Flags {
     #[command(flatten)]
@@ -21,36 +22,39 @@ fn a_run_is_printed_as_salt_printed_it() {
     assert!(cases.len() >= 7);
 
     for file in cases {
+        // A case file has three sections: the options (`ask`), the state results (`answer`), and
+        // the text that Salt printed.
         let case = std::fs::read_to_string(file.path()).expect("a case");
         let section = |name: &str| {
             case.split("\n@@ ").find_map(|section| section.strip_prefix(name)).expect(name)
         };
-        let [ask, answer] = ["ask\n", "answer\n"]
+        let [request, response] = ["ask\n", "answer\n"]
             .map(|name| serde_json::from_str::<Value>(section(name)).expect("JSON"));
+
+        // Turn Salt's options into command-line flags.
         let flags =
-            ask["options"].as_object().into_iter().flatten().map(|(name, value)| match value {
+            request["options"].as_object().into_iter().flatten().map(|(name, value)| match value {
                 value if value == true => format!("--{}", name.replace('_', "-")),
                 value => {
                     format!("--{}={}", name.replace('_', "-"), value.to_string().trim_matches('"'))
                 }
             });
 
-        let states = answer["states"].as_array().expect("states").iter().enumerate().rev().map(
-            |(number, state)| {
-                let [function, id, name] =
-                    ["function", "id", "name"].map(|key| state[key].as_str().expect("text"));
-                let mut state = state.clone();
-                (state["__run_num__"], state["start_time"], state["duration"]) =
-                    (json!(number), json!("12:00:00.000000"), json!(1.0));
-                (function.replace('.', &format!("_|-{id}_|-{name}_|-")), state)
-            },
-        );
+        // Build a minion's return with fixed times. The states are inserted in reverse, so that
+        // the outputter must sort them by `__run_num__`.
+        let results = response["states"].as_array().expect("states");
+        let states = results.iter().enumerate().rev().map(|(number, state)| {
+            let [function, id, name] =
+                ["function", "id", "name"].map(|key| state[key].as_str().expect("text"));
+            let mut state = state.clone();
+            state["__run_num__"] = json!(number);
+            state["start_time"] = json!("12:00:00.000000");
+            state["duration"] = json!(1.0);
+            (function.replace('.', &format!("_|-{id}_|-{name}_|-")), state)
+        });
 
-        let printed = Flags::parse_from(["salt".into()].into_iter().chain(flags)).states.entry(
-            "local",
-            &states.collect(),
-            false,
-        );
+        let outputter = Flags::parse_from(["salt".into()].into_iter().chain(flags)).states;
+        let printed = outputter.entry("local", &states.collect(), false);
         assert_eq!(plain(&printed.expect("a run")), section("text\n"), "{:?}", file.path());
     }
 }
@@ -58,13 +62,19 @@ fn a_run_is_printed_as_salt_printed_it() {
 #[test]
 fn a_minion_does_not_steer_the_terminal_by_its_states() {
     let bell = "\u{7}";
-    let run = json!({"a\u{7}_|-\u{7}_|-b\u{7}_|-c": {"result": 5, "comment": [bell], "duration": bell, "changes": {bell: bell}}});
+    let run = json!({
+        "a\u{7}_|-\u{7}_|-b\u{7}_|-c": {
+            "result": 5, "comment": [bell], "duration": bell, "changes": {bell: bell},
+        },
+    });
     assert!(!Highstate::default().entry("web", &run, false).expect("a run").contains(bell));
 }
 
 #[test]
 fn salt_call_applies_a_local_tree() {
     let dir = tempfile::tempdir().expect("a directory");
+
+    // Write a tree with one failing state, whose ID comes from the pillar.
     let sls = "{{ pillar.who }}: test.fail_without_changes";
     for (name, text) in [
         ("top.sls", "base: {'*': [data]}"),
@@ -75,6 +85,7 @@ fn salt_call_applies_a_local_tree() {
         std::fs::write(dir.path().join(name), text).expect("written");
     }
 
+    // Each case gives the arguments, the exit code and the beginning of stdout.
     for (line, code, expect) in [
         ("state.apply a", 1, "local:\n----------\n          ID: me\n"),
         (

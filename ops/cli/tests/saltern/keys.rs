@@ -1,4 +1,5 @@
-//! Keys, and the reads that every noun has in common.
+//! Tests the `saltern key` commands, and the behaviour that all commands share: output formats,
+//! exit codes for API errors, and warnings about stale data.
 
 use crate::master::{Master, answer, refuse};
 use crate::shell::{saltern, saltern_with};
@@ -6,7 +7,8 @@ use serde_json::{Value, json};
 
 fn key(minion: &str, state: &str) -> Value {
     json!({
-        "minion": minion, "state": state, "fingerprint": "ab".repeat(32), "submitted": 1_795_392_390_290_128_u64,
+        "minion": minion, "state": state, "fingerprint": "ab".repeat(32),
+        "submitted": 1_795_392_390_290_128_u64,
     })
 }
 
@@ -17,6 +19,8 @@ async fn a_key_list_is_salts_to_the_letter() {
         answer(json!([key("web-a", "accepted"), key("web-b", "accepted"), key("new", "pending")]))
     });
     let server = master.server();
+
+    // The default format is exactly that of `salt-key`.
     let expect =
         "Accepted Keys:\nweb-a\nweb-b\nDenied Keys:\nUnaccepted Keys:\nnew\nRejected Keys:\n";
     saltern(&[&server, "key", "list"]).await.is(0, expect);
@@ -25,15 +29,16 @@ async fn a_key_list_is_salts_to_the_letter() {
     let colored = saltern(&[&server, "key", "list", "--color", "always"]).await;
     assert!(colored.out.contains("\u{1b}[32mAccepted Keys:\u{1b}[0m\n"), "{:?}", colored.out);
 
-    // An explicit wish wins over NO_COLOR; without one, NO_COLOR wins over everything.
+    // Without `--color`, `NO_COLOR` takes precedence over `CLICOLOR_FORCE`.
     let plain =
         saltern_with(&[("NO_COLOR", "1"), ("CLICOLOR_FORCE", "1")], &[&server, "key", "list"])
             .await;
     plain.is(0, expect);
 
+    // The other output formats.
     let json = saltern(&[&server, "key", "list", "-o", "json"]).await;
-    let read: Value = serde_json::from_str(&json.out).expect("one document");
-    assert_eq!(read[2]["minion"], "new");
+    let document: Value = serde_json::from_str(&json.out).expect("one document");
+    assert_eq!(document[2]["minion"], "new");
     assert!(json.out.starts_with("[\n    {\n        \"minion\""), "{}", json.out);
 
     let lines = saltern(&[&server, "key", "list", "--out=ndjson"]).await;
@@ -49,6 +54,7 @@ async fn a_key_list_is_salts_to_the_letter() {
     let table = saltern(&[&server, "key", "list", "-o", "table"]).await;
     assert!(table.out.starts_with("MINION  STATE     FINGERPRINT"), "{}", table.out);
 
+    // `key show` selects keys by glob or by the beginning of a fingerprint.
     saltern(&[&server, "key", "show", "nope*"]).await.is(2, "").says("does not match any keys");
     let shown = saltern(&[&server, "key", "show", "--fingerprint", "abab"]).await;
     assert!(
@@ -65,11 +71,13 @@ async fn a_key_list_is_salts_to_the_letter() {
 #[tokio::test]
 async fn decisions_say_what_they_changed() {
     let dir = tempfile::tempdir().expect("a directory");
-    let master = Master::start(dir.path(), "m1", |asked| {
-        let nothing = asked.body["select"]["glob"] == "nope*";
-        answer(json!({"changed": if nothing { vec![] } else { vec![key("web-a", "accepted")] }}))
+    let master = Master::start(dir.path(), "m1", |request| {
+        let no_match = request.body["select"]["glob"] == "nope*";
+        answer(json!({"changed": if no_match { vec![] } else { vec![key("web-a", "accepted")] }}))
     });
     let server = master.server();
+
+    // Select keys by glob, by fingerprint, and all at once.
     saltern(&[&server, "key", "accept", "web-*"]).await.is(0, "Key for minion web-a accepted.\n");
     saltern(&[&server, "key", "accept", "nope*"])
         .await
@@ -80,20 +88,23 @@ async fn decisions_say_what_they_changed() {
         .is(0, "Key for minion web-a rejected.\n");
     saltern(&[&server, "key", "accept", "--all"]).await.is(0, "Key for minion web-a accepted.\n");
 
-    // Copied machines share a key: the id says which of them.
-    let copied = ["key", "accept", "web-a", "--fingerprint", "ABABABAB"];
-    saltern(&[&[server.as_str()], &copied[..]].concat())
+    // Cloned machines share a key, so a fingerprint can be combined with one minion id, but not
+    // with a glob.
+    let by_id_and_fingerprint = ["key", "accept", "web-a", "--fingerprint", "ABABABAB"];
+    saltern(&[&[server.as_str()], &by_id_and_fingerprint[..]].concat())
         .await
         .is(0, "Key for minion web-a accepted.\n");
     saltern(&[&server, "key", "accept", "web-*", "--fingerprint", "abababab"])
         .await
         .is(64, "")
         .says("with --fingerprint, give the id of one minion");
-    let asked: Vec<(String, Value)> =
-        master.asked().into_iter().map(|asked| (asked.line, asked.body)).collect();
+
+    // Every valid command sent one request with its selection.
+    let requests: Vec<(String, Value)> =
+        master.asked().into_iter().map(|request| (request.line, request.body)).collect();
     let line = |verb: &str| format!("POST /v1/keys/{verb}");
     assert_eq!(
-        asked,
+        requests,
         [
             (line("accept"), json!({"select": {"glob": "web-*"}, "include_decided": false})),
             (line("accept"), json!({"select": {"glob": "nope*"}, "include_decided": false})),
@@ -104,7 +115,10 @@ async fn decisions_say_what_they_changed() {
             (line("accept"), json!({"select": "all", "include_decided": false})),
             (
                 line("accept"),
-                json!({"select": {"key": {"minion": "web-a", "fingerprint": "abababab"}}, "include_decided": false})
+                json!({
+                    "select": {"key": {"minion": "web-a", "fingerprint": "abababab"}},
+                    "include_decided": false,
+                })
             ),
         ]
     );
@@ -116,8 +130,8 @@ async fn every_key_is_not_thrown_away_without_a_word() {
     let master =
         Master::start(dir.path(), "m1", |_| answer(json!({"changed": [key("web-a", "accepted")]})));
     let server = master.server();
-    for words in [["delete", "--all"], ["reject", "--all"], ["delete", "*"]] {
-        saltern(&[&server, "key", words[0], words[1]])
+    for arguments in [["delete", "--all"], ["reject", "--all"], ["delete", "*"]] {
+        saltern(&[&server, "key", arguments[0], arguments[1]])
             .await
             .is(64, "")
             .says("stdin is not a terminal")
@@ -133,28 +147,33 @@ async fn every_key_is_not_thrown_away_without_a_word() {
 #[tokio::test]
 async fn refusals_have_their_exit_codes_and_stale_answers_say_so() {
     let dir = tempfile::tempdir().expect("a directory");
-    for (code, exit) in
+    for (code, exit_code) in
         [("no_quorum", 75), ("denied", 77), ("not_found", 2), ("invalid", 64), ("conflict", 1)]
     {
         let master =
             Master::start(dir.path(), code, move |_| refuse(code, "the reason and the remedy"));
         saltern(&[&master.server(), "key", "accept", "web-a"])
             .await
-            .is(exit, "")
+            .is(exit_code, "")
             .says("ERROR: the reason and the remedy");
     }
 
+    // A permission error on the Unix socket comes with a hint.
     let denied = Master::start(dir.path(), "denier", |_| refuse("denied", "uid 1000 may not ask"));
     saltern(&[&denied.server(), "key", "list"])
         .await
         .is(77, "")
         .says("uid 1000 may not ask\nOn the unix socket, ");
-    let odd = Master::start(dir.path(), "odd", |_| crate::master::Reply::Json(200, json!("hello")));
-    saltern(&[&odd.server(), "key", "list"])
+
+    // A server that is not a master is recognized by its response.
+    let not_a_master =
+        Master::start(dir.path(), "odd", |_| crate::master::Reply::Json(200, json!("hello")));
+    saltern(&[&not_a_master.server(), "key", "list"])
         .await
         .is(70, "")
         .says("does not answer as a saltern-master does");
 
+    // A stale response is still printed, with a warning.
     let stale = Master::start(dir.path(), "stale", |_| {
         let body =
             json!({"revision": 7, "as_of": 5, "stale_ms": 42_500, "master": "m3", "value": []});
@@ -170,10 +189,11 @@ async fn refusals_have_their_exit_codes_and_stale_answers_say_so() {
 #[tokio::test]
 async fn settings_and_the_mine_go_through_as_they_are() {
     let dir = tempfile::tempdir().expect("a directory");
-    let master = Master::start(dir.path(), "m1", |asked| match asked.line.split('?').next() {
-        Some("GET /v1/mine") => answer(json!([
-            {"minion": "web-a", "function": "ips", "value": ["10.0.0.1"], "stamp": {"incarnation": 1, "counter": 2}},
-        ])),
+    let master = Master::start(dir.path(), "m1", |request| match request.line.split('?').next() {
+        Some("GET /v1/mine") => answer(json!([{
+            "minion": "web-a", "function": "ips", "value": ["10.0.0.1"],
+            "stamp": {"incarnation": 1, "counter": 2},
+        }])),
         _ => answer(json!({"job_ttl_ms": 120_000})),
     });
 
@@ -185,13 +205,14 @@ async fn settings_and_the_mine_go_through_as_they_are() {
     saltern(&[&server, "mine", "get", "-C", "web* and G@os:é", "ips"])
         .await
         .is(0, "web-a:\n    - 10.0.0.1\n");
-    let asked = master.asked();
+
+    let requests = master.asked();
     assert_eq!(
-        (asked[0].line.as_str(), &asked[0].body),
+        (requests[0].line.as_str(), &requests[0].body),
         ("PUT /v1/config/job_ttl_ms", &json!(120_000))
     );
     assert_eq!(
-        asked[2].line,
+        requests[2].line,
         "GET /v1/mine?kind=compound&target=web%2A%20and%20G%40os%3A%C3%A9&function=ips"
     );
 }

@@ -1,7 +1,9 @@
-//! The program `saltern` as it is built, in front of masters that are played: what it prints, to
-//! which stream, how it ends, and what it does when a master is gone, frozen, or breaks off in the
-//! middle. `operator` holds tests in front of real ones; `units` and `dashboards` check what stands
-//! around the programs.
+//! Integration tests of the compiled `saltern` program.
+//!
+//! Most modules run the program against fake masters. They check its output on each stream, its
+//! exit code, and its behaviour when a master is down, frozen, or drops the connection during a
+//! response. The tests in `operator` use real masters. `units` and `dashboards` check the
+//! deployment files that are shipped with the programs.
 
 mod dashboards;
 mod ending;

@@ -1,5 +1,5 @@
-//! A played master: an HTTP server on a unix socket (or any stream) that answers by a script and
-//! remembers what it was asked.
+//! A fake master for tests. It is an HTTP server on a Unix socket (or any other stream) that
+//! responds through a handler function and records all requests.
 
 use bytes::Bytes;
 use futures::StreamExt;
@@ -17,104 +17,108 @@ use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_util::task::AbortOnDropHandle;
 
-/// One request, as it arrived.
+/// An HTTP request that the fake master received.
 #[derive(Debug, Clone)]
 pub struct Asked {
-    /// `METHOD /path?query`.
+    /// The method and URI, as `METHOD /path?query`.
     pub line: String,
-    /// The header that names a write.
+    /// The `saltern-request` header, which identifies a write so that retries can be deduplicated.
     pub request: Option<String>,
-    /// The bearer token.
+    /// The value of the `authorization` header.
     pub bearer: Option<String>,
-    /// The JSON body, null if there is none.
+    /// The JSON body, or null if the body is empty.
     pub body: Value,
 }
 
-/// What the script answers.
+/// The fake master's reaction to a request.
 pub enum Reply {
-    /// A status and a JSON body.
+    /// A response with this HTTP status and JSON body.
     Json(u16, Value),
-    /// Server-sent events, then what comes after them.
+    /// A stream of server-sent events, and the way in which the stream continues after them.
     Events(Vec<Value>, Then),
-    /// Nothing, ever: the master is frozen.
+    /// No response at all, as from a frozen master.
     Silence,
-    /// The connection is closed without a word: the master dies.
+    /// A connection that is closed without a response, as when a master dies.
     Hangup,
 }
 
-/// How a stream goes on after its events.
+/// The behaviour of a fake event stream after its last event.
 pub enum Then {
-    /// It breaks in the middle.
+    /// The connection breaks before the response is complete.
     Break,
-    /// It stays open and silent.
+    /// The stream stays open but sends nothing more.
     Silence,
-    /// It ends.
+    /// The stream ends normally.
     End,
 }
 
-/// A running master; it ends when it is dropped.
+/// A fake master that listens on a Unix socket. It stops accepting connections when dropped.
 pub struct Master {
-    /// Its socket.
+    /// The path of the Unix socket.
     pub path: PathBuf,
     asked: Arc<Mutex<Vec<Asked>>>,
     _task: AbortOnDropHandle<()>,
 }
 
 impl Master {
-    /// Listens at `directory/name`.
+    /// Starts a fake master on the Unix socket `dir/name`. `handler` chooses the reply to each
+    /// request.
     pub fn start(
         dir: &Path,
         name: &str,
-        script: impl Fn(&Asked) -> Reply + Send + Sync + 'static,
+        handler: impl Fn(&Asked) -> Reply + Send + Sync + 'static,
     ) -> Self {
         let path = dir.join(name);
         let listener = tokio::net::UnixListener::bind(&path).expect("the socket is free");
-        let play = Play::new(script);
-        let asked = play.asked.clone();
+        let service = Play::new(handler);
+        let asked = service.asked.clone();
 
         let task = tokio::spawn(async move {
             loop {
                 let (stream, _) = listener.accept().await.expect("accepts");
-                tokio::spawn(play.clone().serve(stream));
+                tokio::spawn(service.clone().serve(stream));
             }
         });
         Self { path, asked, _task: AbortOnDropHandle::new(task) }
     }
 
-    /// The option that names it.
+    /// Returns the `--server=…` option that points `saltern` at this fake master.
     pub fn server(&self) -> String {
         format!("--server=unix://{}", self.path.display())
     }
 
-    /// What it was asked so far.
+    /// Returns the requests that this fake master has received, oldest first.
     pub fn asked(&self) -> Vec<Asked> {
         self.asked.lock().clone()
     }
 }
 
-/// A script with its memory.
+/// The HTTP service of a fake master: a request handler and a record of the requests. Clones share
+/// both.
 #[derive(Clone)]
 pub struct Play {
     script: Arc<dyn Fn(&Asked) -> Reply + Send + Sync>,
-    /// What was asked so far.
+    /// The requests received so far, oldest first.
     pub asked: Arc<Mutex<Vec<Asked>>>,
 }
 
 impl Play {
-    /// A script that remembers nothing yet.
-    pub fn new(script: impl Fn(&Asked) -> Reply + Send + Sync + 'static) -> Self {
-        Self { script: Arc::new(script), asked: Arc::default() }
+    /// Creates a service that replies with `handler` and has recorded no requests yet.
+    pub fn new(handler: impl Fn(&Asked) -> Reply + Send + Sync + 'static) -> Self {
+        Self { script: Arc::new(handler), asked: Arc::default() }
     }
 
-    /// Serves one connection to its end.
+    /// Serves HTTP requests on `stream` until the connection closes.
     pub async fn serve<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(self, stream: S) {
         let service = service_fn(move |request| self.clone().answer(request));
-        // A client that goes away is none of the master's business.
+        // Ignore connection errors, since a client may disconnect at any time.
         let _ = hyper::server::conn::http1::Builder::new()
             .serve_connection(TokioIo::new(stream), service)
             .await;
     }
 
+    /// Records `request` and produces the reply that the handler chooses. Returning an error makes
+    /// hyper close the connection.
     async fn answer(
         self,
         request: Request<Incoming>,
@@ -123,7 +127,7 @@ impl Play {
             request.headers().get(name).map(|value| value.to_str().expect("text").to_owned())
         };
         let line = format!("{} {}", request.method(), request.uri());
-        let named = header("saltern-request");
+        let request_id = header("saltern-request");
         let bearer = header("authorization");
         let body = request.into_body().collect().await.map_err(io::Error::other)?.to_bytes();
         let body = if body.is_empty() {
@@ -131,10 +135,11 @@ impl Play {
         } else {
             serde_json::from_slice(&body).expect("JSON")
         };
-        let asked = Asked { line, request: named, bearer, body };
-        self.asked.lock().push(asked.clone());
 
-        match (self.script)(&asked) {
+        let recorded = Asked { line, request: request_id, bearer, body };
+        self.asked.lock().push(recorded.clone());
+
+        match (self.script)(&recorded) {
             Reply::Json(status, value) => {
                 let body = Full::new(Bytes::from(value.to_string()))
                     .map_err(|never| match never {})
@@ -142,11 +147,11 @@ impl Play {
                 Ok(Response::builder().status(status).body(body).expect("a response"))
             }
             Reply::Events(events, then) => {
-                let text =
+                let to_frame =
                     |event: Value| Ok(Frame::data(Bytes::from(format!("data: {event}\n\n"))));
                 let events =
-                    futures::stream::iter(events.into_iter().map(text).collect::<Vec<_>>());
-                let rest = match then {
+                    futures::stream::iter(events.into_iter().map(to_frame).collect::<Vec<_>>());
+                let ending = match then {
                     Then::Break => futures::stream::iter([Err(io::Error::other("dies"))]).boxed(),
                     Then::Silence => futures::stream::pending().boxed(),
                     Then::End => futures::stream::empty().boxed(),
@@ -156,7 +161,7 @@ impl Play {
                 let pause =
                     futures::stream::once(tokio::time::sleep(std::time::Duration::from_millis(50)));
                 let pause = pause.filter_map(|()| async { None });
-                Ok(Response::new(StreamBody::new(events.chain(pause).chain(rest)).boxed_unsync()))
+                Ok(Response::new(StreamBody::new(events.chain(pause).chain(ending)).boxed_unsync()))
             }
             Reply::Silence => std::future::pending().await,
             Reply::Hangup => Err(io::Error::other("dies")),
@@ -164,7 +169,7 @@ impl Play {
     }
 }
 
-/// A value as the API answers it.
+/// Returns a successful API response with `value` in the usual envelope, at revision 7.
 pub fn answer(value: Value) -> Reply {
     Reply::Json(
         200,
@@ -172,7 +177,7 @@ pub fn answer(value: Value) -> Reply {
     )
 }
 
-/// A refusal with its status.
+/// Returns an API error response with the error `code`, the `message` and a matching HTTP status.
 pub fn refuse(code: &str, message: &str) -> Reply {
     let status = match code {
         "invalid" => 400,

@@ -1,13 +1,13 @@
-//! Runs the built program as a shell would, with no terminal at its stdin and nothing of this
-//! machine in its environment.
+//! Helpers that run the compiled `saltern` program with an empty environment and no terminal on
+//! stdin, and tests of its usage errors.
 
 use std::process::Stdio;
 use std::time::Duration;
 
-/// Longest that a command may take here; the slowest waits out a frozen master.
+/// The timeout for one command. The slowest command must first time out on a frozen master.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// What a command left behind.
+/// The exit code, stdout and stderr of a finished `saltern` command.
 #[derive(Debug)]
 pub struct Ended {
     pub code: i32,
@@ -16,20 +16,21 @@ pub struct Ended {
 }
 
 impl Ended {
-    /// Asserts the exit code and the whole of stdout.
+    /// Asserts that the command exited with `code` and printed exactly `out` on stdout.
     pub fn is(&self, code: i32, out: &str) -> &Self {
         assert_eq!((self.code, self.out.as_str()), (code, out), "stderr:\n{}", self.err);
         self
     }
 
-    /// Asserts that stderr says something.
+    /// Asserts that the command's stderr contains `part`.
     pub fn says(&self, part: &str) -> &Self {
         assert!(self.err.contains(part), "stderr does not say {part:?}:\n{}", self.err);
         self
     }
 }
 
-/// Runs `saltern` with these arguments and variables.
+/// Runs `saltern` with `arguments` and only the given environment `variables`, and waits for it to
+/// exit.
 pub async fn saltern_with(variables: &[(&str, &str)], arguments: &[&str]) -> Ended {
     let mut command = tokio::process::Command::new(env!("CARGO_BIN_EXE_saltern"));
     command.env_clear().envs(variables.iter().copied()).args(arguments);
@@ -43,7 +44,7 @@ pub async fn saltern_with(variables: &[(&str, &str)], arguments: &[&str]) -> End
     }
 }
 
-/// Runs `saltern` with these arguments.
+/// Runs `saltern` with `arguments` in an empty environment, and waits for it to exit.
 pub async fn saltern(arguments: &[&str]) -> Ended {
     saltern_with(&[], arguments).await
 }
@@ -60,6 +61,7 @@ async fn usage_errors_end_with_64_and_help_with_0() {
         .await
         .is(64, "")
         .says("--ca-fingerprint");
+
     let help = saltern(&["run", "--help"]).await;
     assert_eq!((help.code, help.err.as_str()), (0, ""));
     assert!(help.out.contains("saltern run '*' test.ping"), "{}", help.out);
@@ -72,19 +74,20 @@ async fn usage_errors_end_with_64_and_help_with_0() {
 
 #[tokio::test]
 async fn a_master_that_is_not_there_is_named_with_the_remedy() {
-    let ended = saltern(&[
+    let output = saltern(&[
         "cluster",
         "status",
         "--server=unix:///nonexistent/a",
         "--server=/nonexistent/b",
     ])
     .await;
-    ended
+    output
         .is(69, "")
         .says("no master is reachable")
         .says("unix:///nonexistent/a: ")
         .says("unix:///nonexistent/b: ");
-    ended.says("SALTERN_SERVER");
+    output.says("SALTERN_SERVER");
+
     saltern_with(&[("SALTERN_SERVER", "/nonexistent/a,/nonexistent/b")], &["key", "list"])
         .await
         .is(69, "")

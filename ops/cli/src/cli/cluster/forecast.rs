@@ -1,4 +1,5 @@
-//! `saltern cluster forecast --lose …`: what would happen, before it does.
+//! `saltern cluster forecast --lose …`: predicts how the cluster would behave if the given masters
+//! failed.
 
 use super::{CliError, Session};
 use crate::output::style::{self, BAD, HEAD, TEXT};
@@ -10,20 +11,23 @@ use saltern_wire::time::latency;
 use saltern_wire::{Map, Value};
 use serde_json::json;
 
-/// Asks a master and shows its answer. The exit code is 0 if writes would go on, and 1 if not.
+/// Fetches and prints the forecast for losing the masters, zones or regions in `lose`.
+///
+/// Returns the exit code 0 if the cluster would still accept writes, and 1 if not.
 pub(super) async fn run(lose: &[String], session: &mut Session) -> Result<u8, CliError> {
     let parameters = query(&[("lose", &lose.join(","))]);
-    let answer = session.client.get("/v1/cluster/forecast", &parameters).await?;
-    let forecast: Forecast = session.fresh(answer)?;
-    let goes_on = forecast.after.quorum;
+    let response = session.client.get("/v1/cluster/forecast", &parameters).await?;
+    let forecast: Forecast = session.fresh(response)?;
+    let keeps_quorum = forecast.after.quorum;
     session.screen.show(&ForecastPage(forecast))?;
-    Ok(if goes_on { 0 } else { 1 })
+    Ok(if keeps_quorum { 0 } else { 1 })
 }
 
 struct ForecastPage(Forecast);
 
 impl ForecastPage {
-    /// What people want to know first.
+    /// Returns the first two lines of the output: the lost masters, and whether writes would
+    /// continue.
     fn lead(&self) -> String {
         let forecast = &self.0;
         let lost = if forecast.lost.is_empty() { "none".into() } else { forecast.lost.join(", ") };
@@ -45,10 +49,12 @@ impl ForecastPage {
     }
 }
 
+/// Formats milliseconds as seconds with one decimal, rounded down.
 fn seconds(ms: u64) -> String {
     format!("{}.{}", ms / 1_000, ms % 1_000 / 100)
 }
 
+/// Formats the commit latency that the cluster would have with `candidate` as its leader.
 fn commit(candidate: &Candidate) -> String {
     match candidate.commit_us {
         Some(us) => latency(us, 1),
@@ -56,6 +62,7 @@ fn commit(candidate: &Candidate) -> String {
     }
 }
 
+/// Returns the leader's name, or a list of the candidates if an election has to decide.
 fn leads(outlook: &Outlook) -> String {
     match (&outlook.leader, outlook.candidates.as_slice()) {
         (Some(leader), _) => leader.clone(),
@@ -68,6 +75,7 @@ fn leads(outlook: &Outlook) -> String {
     }
 }
 
+/// Returns the fields that the nested format shows for the cluster before or after the loss.
 fn facts(outlook: &Outlook) -> Value {
     let commits: Map = outlook
         .candidates
@@ -93,6 +101,7 @@ impl Page for ForecastPage {
         let mut out = self.lead();
         out += &nested::entry("before", &facts(&forecast.before), nested::ORDERED);
         out += &nested::entry("after", &facts(&forecast.after), nested::ORDERED);
+
         let mut rest = Map::new();
         rest.insert(
             "voters".into(),

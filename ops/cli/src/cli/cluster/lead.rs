@@ -1,4 +1,4 @@
-//! `saltern cluster transfer-leader [MASTER]`: who leads, on purpose.
+//! `saltern cluster transfer-leader [MASTER]`: moves Raft leadership to another master.
 
 use super::{CliError, Session};
 use crate::output::table::Table;
@@ -6,7 +6,10 @@ use crate::output::{Page, document};
 use saltern_wire::Value;
 use saltern_wire::api::member::{TransferAnswer, TransferRequest};
 
-/// Asks the leader to hand over to `to`, or to whom it chooses.
+/// Transfers leadership to the master `to`, or to a master that the leader chooses, and returns the
+/// exit code 0.
+///
+/// Unless `yes` is set, first makes a dry run and asks the operator to confirm a change of leader.
 pub(super) async fn run(
     to: Option<String>,
     yes: bool,
@@ -25,14 +28,14 @@ pub(super) async fn run(
     }
 
     request.dry_run = false;
-    let answer = ask(&request, session).await?;
-    session.screen.show(&Transfer(answer))?;
+    let response = ask(&request, session).await?;
+    session.screen.show(&Transfer(response))?;
     Ok(0)
 }
 
 async fn ask(request: &TransferRequest, session: &mut Session) -> Result<TransferAnswer, CliError> {
-    let answer = session.client.post("/v1/cluster/transfer-leader", request).await?;
-    session.fresh(answer)
+    let response = session.client.post("/v1/cluster/transfer-leader", request).await?;
+    session.fresh(response)
 }
 
 struct Transfer(TransferAnswer);

@@ -1,9 +1,9 @@
-//! `saltern cluster promote|demote|remove|drain|undrain`: the plan first, then the question, then
-//! the change.
+//! `saltern cluster promote|demote|remove|drain|undrain`: changes to one master's membership.
 //!
-//! A master works the plan out and refuses by it; this shows it. Between the plan and the change
-//! another operator may change the masters: then nothing is done, and the message says so. Every
-//! verb can be repeated: what is so already is left alone.
+//! Each command shows a plan, asks for confirmation, and then makes the change. A master computes
+//! the plan and decides whether to refuse it. This module only displays it. If another operator
+//! changes the master list in between, so that the plan no longer holds, nothing is done and the
+//! error explains why. Every command is idempotent.
 
 use super::{CliError, Session};
 use crate::output::Page;
@@ -16,37 +16,41 @@ use serde::Serialize;
 use std::fmt::Write as _;
 use std::time::Duration;
 
-/// Where changes are asked for.
+/// The API route for membership changes.
 const PATH: &str = "/v1/cluster/members";
 
-/// Pause between two looks at a change that is under way.
+/// The interval between two polls of a change that is in progress.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 
-/// Looks before it is left to itself: ten minutes, in which a learner catches up and the largest
-/// master drains.
+/// The maximum number of polls before the command stops waiting. They take ten minutes, which is
+/// enough for a learner to catch up or for the largest master to drain.
 const LOOKS_MAX: u32 = 1_200;
 
-/// Times that a change is asked for while its plan stays the same.
+/// The maximum number of attempts at a change that conflicts with concurrent updates of the master
+/// list, as long as its plan stays the same.
 const SAME_PLANS_MAX: u32 = 4;
 
-/// Whom, and how.
+/// Arguments that name a master and control how its membership change is made.
 #[derive(Debug, Clone, clap::Args)]
 pub struct MemberArguments {
     /// The master's name, or its number
     #[arg(value_name = "MASTER")]
     pub(super) master: String,
-    /// Do not ask
+    /// Do not ask for confirmation
     #[arg(short = 'y', long)]
     pub(super) yes: bool,
-    /// Only say what would be done
+    /// Only show what would be done
     #[arg(long)]
     pub(super) dry_run: bool,
-    /// Do not wait until it is done
+    /// Do not wait for the change to complete
     #[arg(long)]
     pub(super) no_wait: bool,
 }
 
-/// Takes a master out. What was done through it before stays done: with `since`, that is shown.
+/// Removes a master from the cluster and returns the exit code.
+///
+/// Removal does not undo the changes that were submitted through that master. If `since` is given,
+/// lists those changes from the audit log for that span before now.
 pub(super) async fn remove(
     arguments: &MemberArguments,
     since: Option<Duration>,
@@ -54,7 +58,7 @@ pub(super) async fn remove(
 ) -> Result<u8, CliError> {
     let Some(since) = since else { return run(MemberChange::Remove, arguments, session).await };
 
-    // Worked out before: once it is gone, its name no longer resolves to a number.
+    // Resolve the master's name to its number first, which is impossible after the removal.
     let request = MemberRequest {
         change: MemberChange::Remove,
         master: arguments.master.clone(),
@@ -63,6 +67,8 @@ pub(super) async fn remove(
     };
 
     let master = ask(&request, session).await?.plan.master;
+
+    // The number 0 means that no master has this name.
     if master.0 == 0 {
         let remedy =
             "ask `saltern audit --via NUMBER --since SPAN` for what came in by one that is gone";
@@ -79,7 +85,7 @@ pub(super) async fn remove(
     Ok(code)
 }
 
-/// Changes a master, and says how it went.
+/// Makes a membership change, prints the result and returns the exit code.
 pub(super) async fn run(
     change: MemberChange,
     arguments: &MemberArguments,
@@ -90,8 +96,11 @@ pub(super) async fn run(
     Ok(code)
 }
 
-/// Shows the plan, asks, makes the change and waits until the group has followed; how that went,
-/// with the exit code.
+/// Shows the plan of a membership change, asks for confirmation, makes the change, and waits for it
+/// to complete.
+///
+/// Returns the result to print and the exit code. The code is 75 if the change is still in
+/// progress, the code for a conflict if a dry run is refused, and otherwise 0.
 async fn carry_out(
     change: MemberChange,
     arguments: &MemberArguments,
@@ -104,6 +113,7 @@ async fn carry_out(
         dry_run: true,
     };
 
+    // Fetch the plan. With `--dry-run`, that is the whole result.
     let planned = ask(&request, session).await?;
     if arguments.dry_run {
         let refused = planned.plan.refused.is_some();
@@ -111,6 +121,7 @@ async fn carry_out(
         return Ok((Change { answer: planned, dry_run: true }, code));
     }
 
+    // Stop if there is nothing to do. Otherwise have the operator confirm the plan.
     let plan = &planned.plan;
     if plan.refused.is_none() && plan.steps.is_empty() && planned.complete {
         return Ok((Change { answer: planned, dry_run: false }, 0));
@@ -120,50 +131,56 @@ async fn carry_out(
         session.confirm(&format!("{change} {}:", plan.name))?;
     }
 
-    // One that is refused is asked for all the same: the master's own words, with their exit code,
-    // are the answer.
-    let mut answer = make(&mut request, plan, session).await?;
-    let first = answer.plan.clone();
+    // A refused plan is submitted too, so that the command fails with the master's own error
+    // message and exit code.
+    let mut response = make(&mut request, plan, session).await?;
+    let applied_plan = response.plan.clone();
 
-    let mut told = None;
-    let mut looks = 0;
-    while !answer.complete && !arguments.no_wait && looks < LOOKS_MAX {
-        looks += 1;
-        if answer.waits_for != told {
-            told.clone_from(&answer.waits_for);
+    // Poll with dry runs until the change is complete, and report each new reason for waiting.
+    let mut last_reported = None;
+    let mut polls = 0;
+    while !response.complete && !arguments.no_wait && polls < LOOKS_MAX {
+        polls += 1;
+        if response.waits_for != last_reported {
+            last_reported.clone_from(&response.waits_for);
             session.screen.note(&format!(
                 "under way: {}",
-                told.as_deref().unwrap_or("the group has to follow")
+                last_reported.as_deref().unwrap_or("the group has to follow")
             ))?;
         }
 
         tokio::time::sleep(LOOK_EVERY).await;
         request.dry_run = true;
-        answer = ask(&request, session).await?;
+        response = ask(&request, session).await?;
     }
 
-    answer.plan = first;
-    let code = if answer.complete { 0 } else { 75 };
-    Ok((Change { answer, dry_run: false }, code))
+    // Show the plan that was applied, not the plan of the last poll.
+    response.plan = applied_plan;
+    let code = if response.complete { 0 } else { 75 };
+    Ok((Change { answer: response, dry_run: false }, code))
 }
 
-/// Makes the change that `plan` describes. If the masters changed meanwhile and the plan is still
-/// the same to the letter (one that joined was activated, perhaps), what the operator confirmed is
-/// asked for again; a plan that is another one is not.
+/// Submits the change that `plan` describes, on condition that the master list is unchanged.
+///
+/// If the list has changed, for example because a joining master was activated, fetches the plan
+/// again. Retries only if the new plan is identical to the one that the operator confirmed.
+/// Otherwise fails with the conflict.
 async fn make(
     request: &mut MemberRequest,
     plan: &MemberPlan,
     session: &mut Session,
 ) -> Result<MemberAnswer, CliError> {
     let mut master_list = plan.master_list;
-    for left in (0..SAME_PLANS_MAX).rev() {
-        (request.master_list, request.dry_run) = (Some(master_list), false);
+    for retries_left in (0..SAME_PLANS_MAX).rev() {
+        request.master_list = Some(master_list);
+        request.dry_run = false;
         match ask(request, session).await {
-            Err(error) if left > 0 && error.refusal() == Some(ApiErrorCode::Conflict) => {
+            Err(error) if retries_left > 0 && error.refusal() == Some(ApiErrorCode::Conflict) => {
                 request.dry_run = true;
-                let again = ask(request, session).await?.plan;
-                master_list = again.master_list;
-                if again.refused.is_some() || again != (MemberPlan { master_list, ..plan.clone() })
+                let new_plan = ask(request, session).await?.plan;
+                master_list = new_plan.master_list;
+                if new_plan.refused.is_some()
+                    || new_plan != (MemberPlan { master_list, ..plan.clone() })
                 {
                     return Err(error);
                 }
@@ -175,12 +192,14 @@ async fn make(
     Err(CliError::Usage("the masters keep changing: try again".into()))
 }
 
+/// Sends a membership request, which may be a dry run, to a master.
 async fn ask(request: &MemberRequest, session: &mut Session) -> Result<MemberAnswer, CliError> {
-    let answer = session.client.post(PATH, request).await?;
-    session.fresh(answer)
+    let response = session.client.post(PATH, request).await?;
+    session.fresh(response)
 }
 
-/// The plan as people read it.
+/// Formats a plan for the operator: its steps or the reason for refusing it, the change in voters,
+/// and any warnings.
 fn text_of(plan: &MemberPlan) -> String {
     let mut out = format!("{} {}:\n", plan.change, plan.name);
     if let Some(cause) = &plan.refused {
@@ -194,10 +213,10 @@ fn text_of(plan: &MemberPlan) -> String {
     if plan.refused.is_none() && !plan.steps.is_empty() && plan.voters.0 != plan.voters.1 {
         let before = &plan.voters.0;
         let after = &plan.voters.1;
-        let (bears, then) = plan.tolerance;
+        let (tolerance_before, tolerance_after) = plan.tolerance;
         let _ = writeln!(
             out,
-            "  voters {} ({}) → {} ({}); failure tolerance {bears} → {then}",
+            "  voters {} ({}) → {} ({}); failure tolerance {tolerance_before} → {tolerance_after}",
             before.len(),
             before.join(", "),
             after.len(),
@@ -212,7 +231,7 @@ fn text_of(plan: &MemberPlan) -> String {
     out
 }
 
-/// A change, planned or made.
+/// A change to a master's membership, either planned or made.
 #[derive(Serialize, JsonSchema)]
 pub(in crate::cli) struct Change {
     #[serde(flatten)]
@@ -221,6 +240,8 @@ pub(in crate::cli) struct Change {
 }
 
 impl Change {
+    /// Returns one line that tells the operator whether the change is done, in progress or
+    /// unnecessary.
     fn outcome(&self) -> String {
         let answer = &self.answer;
         if self.dry_run {

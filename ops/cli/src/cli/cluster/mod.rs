@@ -1,4 +1,5 @@
-//! `saltern cluster …`: verbs over the masters, one family a file.
+//! `saltern cluster …`: commands that inspect and change the group of masters. Each submodule
+//! implements a group of related subcommands.
 
 mod forecast;
 mod lead;
@@ -13,18 +14,19 @@ use member::MemberArguments;
 use saltern_wire::api::member::MemberChange;
 use std::time::Duration;
 
-/// Verbs over the masters.
+/// The subcommands of `saltern cluster`.
 #[derive(Debug, clap::Subcommand)]
 pub enum ClusterCommand {
     /// Show quorum, failure tolerance and every master
     #[command(after_help = "Example:\n  saltern cluster status -o table")]
     Status,
-    /// Say what the loss of some masters would mean: quorum, leader, pause in writes, commit
+    /// Predict the effect of losing some masters: quorum, leader, pause in writes and commit
     /// latency
     #[command(after_help = "Exit code 1 if writes would stop.\n\n\
                             Example:\n  saltern cluster forecast --lose region:eu -o table")]
     Forecast {
-        /// region:NAME, zone:NAME or a master's name; repeatable, and several with commas
+        /// The masters to lose: region:NAME, zone:NAME or a master's name; repeat the option or use
+        /// commas
         #[arg(long, value_name = "WHAT", value_delimiter = ',', required = true)]
         lose: Vec<String>,
     },
@@ -35,29 +37,34 @@ pub enum ClusterCommand {
                       saltern-master join"
     )]
     JoinToken {
-        /// How long it is good for, at most 7d
+        /// The token's lifetime, at most 7d
         #[arg(long, value_name = "SPAN", default_value = "1h", value_parser = parse_duration)]
         ttl: Duration,
-        /// How many masters may use it
-        #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=32))]
+        /// The number of masters that may join with the token
+        #[arg(
+            long,
+            value_name = "N",
+            default_value_t = 1,
+            value_parser = clap::value_parser!(u32).range(1..=32)
+        )]
         uses: u32,
     },
-    /// Let a learner vote
+    /// Promote a learner to a voter
     #[command(after_help = "Example:\n  saltern cluster promote m4")]
     Promote(MemberArguments),
-    /// Take a master's vote away; it stays as a learner that publishes and serves reads
+    /// Demote a voter to a learner, which still publishes jobs and serves reads
     #[command(after_help = "Example:\n  saltern cluster demote m3")]
     Demote(MemberArguments),
-    /// Take a master out for ever; the others get a new state secret
+    /// Remove a master permanently; the remaining masters get a new state secret
     #[command(after_help = "Examples:\n  saltern cluster drain m3 && \
                       saltern cluster remove m3\n  saltern cluster remove m3 --since 7d   # it was \
                       broken into: show what came in by it")]
     Remove {
-        /// Whom, and how
+        /// The master to remove, and the options for the change
         #[command(flatten)]
         member: MemberArguments,
-        /// Show which masters, tokens, decisions on keys and settings came in by it in this span of
-        /// time before now
+        /// Also list the masters, tokens, key decisions and settings that were submitted through
+        /// this master within this span before now
         #[arg(long, value_name = "SPAN", value_parser = parse_duration)]
         since: Option<Duration>,
     },
@@ -65,38 +72,41 @@ pub enum ClusterCommand {
     #[command(after_help = "Example:\n  saltern cluster drain m2   # then stop it, upgrade it, \
                             start it, undrain it")]
     Drain(MemberArguments),
-    /// Let a drained master take minions again
+    /// Let a drained master accept minions again
     #[command(after_help = "Example:\n  saltern cluster undrain m2 --yes")]
     Undrain(MemberArguments),
-    /// Let another master lead
+    /// Transfer leadership to another master
     #[command(
         name = "transfer-leader",
         after_help = "Example:\n  saltern cluster transfer-leader m2 --yes"
     )]
     TransferLeader {
-        /// Who is to lead; without one the leader chooses
+        /// The new leader [default: chosen by the current leader]
         #[arg(value_name = "MASTER")]
         to: Option<String>,
-        /// Do not ask
+        /// Do not ask for confirmation
         #[arg(short = 'y', long)]
         yes: bool,
     },
-    /// Give every master a new state secret, without a pause
+    /// Give every master a new state secret, without downtime
     #[command(
         name = "rotate-secrets",
         after_help = "Example:\n  saltern cluster rotate-secrets --show"
     )]
     RotateSecrets {
-        /// Only show which one is in force, and who holds it
+        /// Only show which secret is current and which masters hold it
         #[arg(long)]
         show: bool,
-        /// Do not ask
+        /// Do not ask for confirmation
         #[arg(short = 'y', long)]
         yes: bool,
     },
 }
 
-/// Carries out a verb.
+/// Runs a `saltern cluster` subcommand and returns its exit code.
+///
+/// Fails if a request fails or is refused, the operator declines a confirmation, or output cannot
+/// be written.
 pub async fn run(command: ClusterCommand, session: &mut Session) -> Result<u8, CliError> {
     match command {
         ClusterCommand::Status => status::run(session).await,

@@ -1,4 +1,5 @@
-//! `saltern cluster rotate-secrets`: a new state secret, without a pause.
+//! `saltern cluster rotate-secrets`: replaces the state secret, which all masters share, without
+//! downtime.
 
 use super::{CliError, Session};
 use crate::output::table::Table;
@@ -6,11 +7,14 @@ use crate::output::{Page, document};
 use saltern_wire::Value;
 use saltern_wire::api::member::{SecretsView, WrongDealer};
 
-/// Asks for a new state secret, or, with `show`, where the one in force stands.
+/// Requests a new state secret for the masters. With `show`, only prints which secret is current
+/// and which masters hold it. `yes` skips the confirmation.
+///
+/// Returns the exit code 75 if the requested rotation is still in progress, and otherwise 0.
 pub(super) async fn run(show: bool, yes: bool, session: &mut Session) -> Result<u8, CliError> {
     if show {
-        let answer = session.client.get("/v1/cluster/secrets", "").await?;
-        let view: SecretsView = session.fresh(answer)?;
+        let response = session.client.get("/v1/cluster/secrets", "").await?;
+        let view: SecretsView = session.fresh(response)?;
         session.screen.show(&Secrets(view))?;
         return Ok(0);
     }
@@ -22,11 +26,12 @@ pub(super) async fn run(show: bool, yes: bool, session: &mut Session) -> Result<
         session.confirm(question)?;
     }
 
-    let answer = session.client.post("/v1/cluster/rotate-secrets", &serde_json::json!({})).await?;
-    let view: SecretsView = session.fresh(answer)?;
-    let under_way = view.wanted > view.epoch;
+    let response =
+        session.client.post("/v1/cluster/rotate-secrets", &serde_json::json!({})).await?;
+    let view: SecretsView = session.fresh(response)?;
+    let in_progress = view.wanted > view.epoch;
     session.screen.show(&Secrets(view))?;
-    Ok(if under_way { 75 } else { 0 })
+    Ok(if in_progress { 75 } else { 0 })
 }
 
 struct Secrets(SecretsView);

@@ -1,4 +1,5 @@
-//! `saltern cluster status`: quorum and failure tolerance first, then every master.
+//! `saltern cluster status`: shows the quorum and the failure tolerance, followed by the details of
+//! every master.
 
 use super::{CliError, Session};
 use crate::output::style::{self, BAD, HEAD, TEXT};
@@ -12,11 +13,11 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::json;
 
-/// Asks a master and shows its answer.
+/// Fetches and prints the cluster status, followed by any warnings. Returns the exit code 0.
 pub(super) async fn run(session: &mut Session) -> Result<u8, CliError> {
-    let answer = session.client.get("/v1/cluster/status", "").await?;
-    let master = answer.master.clone();
-    let status: ClusterStatus = session.fresh(answer)?;
+    let response = session.client.get("/v1/cluster/status", "").await?;
+    let master = response.master.clone();
+    let status: ClusterStatus = session.fresh(response)?;
 
     let mut warnings =
         Vec::from_iter(status.timing.as_ref().and_then(|timing| timing.latency_warning.clone()));
@@ -32,7 +33,7 @@ pub(super) async fn run(session: &mut Session) -> Result<u8, CliError> {
     Ok(0)
 }
 
-/// The cluster as one master sees it.
+/// The status of the cluster, as reported by one master.
 #[derive(Serialize, JsonSchema)]
 pub(in crate::cli) struct Status {
     #[serde(flatten)]
@@ -42,7 +43,8 @@ pub(in crate::cli) struct Status {
 }
 
 impl Status {
-    /// What people are woken for.
+    /// Returns the first two lines of the output, which matter most in an incident: the quorum and
+    /// the failure tolerance.
     fn lead(&self) -> String {
         let (quorum, color) = if self.status.quorum { ("yes", TEXT) } else { ("NO", BAD) };
         let tolerance = self.status.failure_tolerance;
@@ -57,14 +59,15 @@ impl Status {
     }
 }
 
-/// A figure that a master may not know.
-fn known(figure: Option<u64>) -> String {
-    figure.map(|figure| figure.to_string()).unwrap_or_default()
+/// Formats a number, or returns an empty string if it is unknown.
+fn known(number: Option<u64>) -> String {
+    number.map(|number| number.to_string()).unwrap_or_default()
 }
 
+/// Formats the median round-trip time to `member`, or returns an empty string if it is unknown.
 fn round_trip(member: &MemberStatus) -> String {
-    // The last one says little: it may have met a busy moment.
-    match member.round_trip.map(|way| way.p50_us).or(member.round_trip_us) {
+    // Prefer the median to the latest sample, which may have been taken in a busy moment.
+    match member.round_trip.map(|stats| stats.p50_us).or(member.round_trip_us) {
         Some(micros) => latency(micros, 2),
         None => String::new(),
     }
@@ -85,12 +88,18 @@ impl Page for Status {
             "term": status.term,
             "cluster": status.cluster,
             "CA fingerprint": status.ca_fingerprint,
-            "minions": format!("{} connected{coverage}, {} accepted", status.minions_connected, status.minions_accepted),
+            "minions": format!(
+                "{} connected{coverage}, {} accepted",
+                status.minions_connected, status.minions_accepted
+            ),
             "open jobs": status.jobs_open,
             "profile": status.timing.as_ref().map_or_else(|| "not known".into(), profile),
             "preferred region": preferred(status),
             "feature level": status.level,
-            "master_list": format!("generation {}, version {}", status.master_list.0, status.master_list.1),
+            "master_list": format!(
+                "generation {}, version {}",
+                status.master_list.0, status.master_list.1
+            ),
             "answered by": self.master,
         });
 
@@ -141,28 +150,33 @@ impl Page for Status {
     }
 }
 
-/// Its program, with the newest feature level that it knows.
+/// Formats a master's software version and the newest feature level that it supports. The result is
+/// empty if the version is unknown.
 fn version(member: &MemberStatus) -> String {
     let level =
         member.level.map(|level| format!(" (knows feature level {level})")).unwrap_or_default();
     member.version.as_ref().map(|version| format!("{version}{level}")).unwrap_or_default()
 }
 
-/// The scheduled backups of the answering master.
+/// Returns the fields that describe the scheduled backups of the master that responded.
 fn backup_of(backup: &BackupStatus) -> Value {
     let age =
         backup.age_seconds.map_or_else(|| "there is none yet".to_owned(), |age| format!("{age} s"));
+    let last_attempt = match &backup.failure {
+        Some(cause) => format!("FAILED: {cause}"),
+        None => "done".to_owned(),
+    };
     json!({
         "dir": backup.dir,
         "newest": backup.newest.as_deref().unwrap_or("none"),
         "age": age,
         "bytes": backup.bytes,
         "kept": backup.kept,
-        "last attempt": backup.failure.as_deref().map_or_else(|| "done".to_owned(), |cause| format!("FAILED: {cause}")),
+        "last attempt": last_attempt,
     })
 }
 
-/// The group's timing, and who does not run with it (yet).
+/// Formats the cluster's timing profile, and names the masters that do not use it yet.
 fn profile(timing: &TimingStatus) -> String {
     let chosen = if timing.profile.fixed().is_none() { " (auto)" } else { "" };
     let other = if timing.mismatched_masters.is_empty() {
@@ -178,25 +192,29 @@ fn preferred(status: &ClusterStatus) -> &str {
     if region.is_empty() { "none" } else { region }
 }
 
-/// Its part in the group, with how far it has come, and whether it gives its minions away.
+/// Formats a master's Raft role. Appends its catch-up progress, and whether it is draining or lacks
+/// files, where these apply.
 fn part_of(member: &MemberStatus) -> String {
-    let mut part = member.role.clone();
+    let mut role = member.role.clone();
     if let Some((percent, _)) = catching_up(member) {
-        part += &format!(" {percent} %");
+        role += &format!(" {percent} %");
     }
     if member.state == MasterState::Draining {
-        part += ", draining";
+        role += ", draining";
     }
     if member.files.as_ref().is_some_and(|files| files.missing > 0) {
-        part += ", lags in files";
+        role += ", lags in files";
     }
-    part
+    role
 }
 
-/// How far a master that does not vote yet is, in percent and entries; nothing to say once it lacks
-/// few.
+/// Returns how far a joining master or learner has caught up with the log, as a percentage and as a
+/// text with entry counts.
+///
+/// Returns `None` for other roles, or if the lag is unknown or negligible.
 fn catching_up(member: &MemberStatus) -> Option<(u64, String)> {
-    /// So few are sent within a moment.
+    /// The largest lag, in log entries, that is not shown, because it is replicated within a
+    /// moment.
     const FEW: u64 = 500;
     let last = member.last_log?;
     let lag = member.lag.filter(|lag| *lag > FEW)?;
@@ -204,11 +222,15 @@ fn catching_up(member: &MemberStatus) -> Option<(u64, String)> {
         return None;
     }
 
-    let all = last.saturating_add(lag);
-    Some((last.saturating_mul(100) / all.max(1), format!("{last} of {all} entries, lacks {lag}")))
+    let total = last.saturating_add(lag);
+    Some((
+        last.saturating_mul(100) / total.max(1),
+        format!("{last} of {total} entries, lacks {lag}"),
+    ))
 }
 
-/// One member, what matters first.
+/// Returns the fields that the nested format shows for one master, the most important first. A
+/// quarantined master gets the cause and the remedy instead of its statistics.
 fn facts_of(member: &MemberStatus) -> Value {
     let or_unknown = |text: String| if text.is_empty() { "not known".to_owned() } else { text };
     if let Some(cause) = &member.quarantined {
@@ -223,17 +245,17 @@ fn facts_of(member: &MemberStatus) -> Value {
         });
     }
 
-    let slowest = member
+    let p99 = member
         .round_trip
-        .map_or_else(String::new, |way| format!(" (p99 {})", latency(way.p99_us, 2)));
-    let mut facts = json!({
+        .map_or_else(String::new, |stats| format!(" (p99 {})", latency(stats.p99_us, 2)));
+    let mut fields = json!({
         "role": part_of(member),
         "reachable": member.reachable,
         "state": member.state,
         "catching up": catching_up(member).map_or_else(|| "no".to_owned(), |(_, text)| text),
         "last index": or_unknown(known(member.last_log)),
         "lag": or_unknown(known(member.lag)),
-        "round trip": or_unknown(round_trip(member) + &slowest),
+        "round trip": or_unknown(round_trip(member) + &p99),
         "version": or_unknown(version(member)),
         "region": member.region,
         "zone": member.zone,
@@ -242,13 +264,13 @@ fn facts_of(member: &MemberStatus) -> Value {
     });
 
     if let Some(files) = &member.files {
-        facts["files"] = files.to_string().into();
+        fields["files"] = files.to_string().into();
         if !files.problems.is_empty() {
-            facts["sources"] = files.problems.clone().into();
+            fields["sources"] = files.problems.clone().into();
         }
     }
 
-    facts
+    fields
 }
 
 #[cfg(test)]
@@ -371,6 +393,7 @@ mod tests {
             "{nested}"
         );
 
+        // The details of the masters follow, in this order.
         let order = [
             "members:",
             "    m1:",
@@ -382,11 +405,11 @@ mod tests {
             "not known",
         ];
 
-        let at: Vec<usize> = order
+        let positions: Vec<usize> = order
             .iter()
             .map(|part| nested.find(part).unwrap_or_else(|| panic!("{part}: {nested}")))
             .collect();
-        assert!(at.is_sorted(), "{nested}");
+        assert!(positions.is_sorted(), "{nested}");
 
         assert!(nested.contains("8 connected (1/2 masters), 8 accepted"), "{nested}");
         assert!(
@@ -395,6 +418,7 @@ mod tests {
             "{nested}"
         );
 
+        // The table format starts with the same two lines.
         let expect = "\
 quorum: NO
 failure tolerance: 0

@@ -1,4 +1,4 @@
-//! `saltern cluster join-token`: the one secret that a new master needs.
+//! `saltern cluster join-token`: creates a join token, the only secret that a new master needs.
 
 use super::{CliError, Session};
 use crate::output::table::Table;
@@ -8,11 +8,12 @@ use saltern_wire::api::{JoinTokenRequest, JoinTokenView};
 use saltern_wire::cast;
 use std::time::Duration;
 
-/// Asks for a token that is good for `ttl` and for `uses` masters.
+/// Requests and prints a join token that expires after `ttl` and admits up to `uses` masters.
+/// Returns the exit code 0.
 pub(super) async fn run(ttl: Duration, uses: u32, session: &mut Session) -> Result<u8, CliError> {
     let body = JoinTokenRequest { ttl_ms: cast::millis(ttl), uses };
-    let answer = session.client.post("/v1/cluster/join-token", &body).await?;
-    let token: JoinTokenView = session.fresh(answer)?;
+    let response = session.client.post("/v1/cluster/join-token", &body).await?;
+    let token: JoinTokenView = session.fresh(response)?;
     let expires = token.expires;
     session.screen.show(&Token(token))?;
 
@@ -26,7 +27,7 @@ pub(super) async fn run(ttl: Duration, uses: u32, session: &mut Session) -> Resu
     Ok(0)
 }
 
-/// A join token: on stdout alone, so that it can be piped.
+/// The output of `join-token`. The default format prints only the token, so that it can be piped.
 struct Token(JoinTokenView);
 
 impl Page for Token {

@@ -1,13 +1,14 @@
-//! `saltern debug bundle`: what remote support asks for first, in one archive without secrets.
+//! `saltern debug bundle`: collects the information that remote support needs first into one
+//! archive without secrets.
 //!
 //! ```text
 //!   masters ─ status · settings · jobs · metrics · readiness ─┐
 //!   this machine ─ doctor · which variables are set ──────────┴─▶ redact ─▶ tar, mode 0600
 //! ```
 //!
-//! **Invariants.** Arguments, returns, grains and mine values never come in: they are the
-//! operator's own. Everything else goes through [`redact`], whatever it is. What could not be asked
-//! is in the archive as the reason why.
+//! The bundle never includes job arguments, returns, grains or mine values, because they are the
+//! operator's private data. All collected data passes through [`redact`]. If a part cannot be
+//! fetched, the archive contains the error message in its place.
 
 mod archive;
 mod redact;
@@ -30,34 +31,38 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// Longest metrics or readiness that are taken, in bytes: a master with everything counted writes a
-/// few hundred KiB.
+/// The maximum size of the metrics or readiness text, in bytes. A master with all metrics produces
+/// a few hundred KiB.
 const TEXT_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-/// How long a text may take.
+/// The timeout for downloading the metrics or readiness text.
 const TEXT_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(20);
 
-/// Jobs that are listed, without what they were given.
+/// The number of recent jobs listed in the bundle, without their arguments.
 const JOBS: &str = "200";
 
-/// Verbs over what helps others to help.
+/// The subcommands of `saltern debug`, which collect information for support.
 #[derive(Debug, clap::Subcommand)]
 pub enum DebugCommand {
-    /// Write status, settings, metrics, members and findings of doctor into one archive, without
+    /// Write the status, settings, metrics, members and doctor's findings into one archive, without
     /// secrets
     #[command(
         after_help = "Example:\n  saltern debug bundle /tmp/bundle.tar && tar tf /tmp/bundle.tar"
     )]
     Bundle {
-        /// The archive; must not exist yet [default: saltern-debug-TIME.tar here]
+        /// The archive to create; must not exist yet [default: ./saltern-debug-TIME.tar]
         file: Option<PathBuf>,
-        /// Where this machine's master keeps its data, for doctor
+        /// The data directory of this machine's master, which doctor examines
         #[arg(long, value_name = "DIR", default_value = "/var/lib/saltern/master")]
         data_dir: PathBuf,
     },
 }
 
-/// Carries out a verb.
+/// Runs `saltern debug bundle`: collects and redacts the diagnostics and writes them to a tar file.
+/// Returns the exit code 0.
+///
+/// Fails if the file already exists, the cluster status cannot be fetched, or the file cannot be
+/// written.
 pub async fn run(
     command: DebugCommand,
     global: &Global,
@@ -73,17 +78,19 @@ pub async fn run(
         return Err(CliError::Usage(message));
     }
 
+    // Collect the parts from this program, the masters and `doctor`.
     let mut parts = Vec::new();
     let mut client = global.client(Arc::clone(&entropy))?;
     parts.push(("about.json", about(now)));
     ask(&mut client, screen, &mut parts).await?;
     let arguments = DoctorArguments::at(data_dir);
-    let found = doctor::examine(&arguments, global, entropy, screen).await;
+    let findings = doctor::examine(&arguments, global, entropy, screen).await;
     parts.push((
         "doctor.json",
-        found.map(|found| document(&found)).map_err(|error| error.to_string()),
+        findings.map(|findings| document(&findings)).map_err(|error| error.to_string()),
     ));
 
+    // Redact every part. A part that failed becomes `NAME.missing`, with the error message.
     let mut files = Vec::new();
     for (name, part) in &parts {
         let (name, text) = match part {
@@ -106,26 +113,35 @@ pub async fn run(
     Ok(0)
 }
 
-/// What to fetch besides: logs may hold what the operator ran, so they are left to the operator.
+/// The text of `logs.txt`, which explains how to collect the logs. The bundle omits the logs
+/// themselves, because they may contain the commands that the operator ran.
 const LOGS: &str = "Logs are not part of this archive. Look through them before you add them:\n\n\
                     journalctl -u saltern-master --since -2h -o short-iso-precise > master.log\n\
                     journalctl -u saltern-minion --since -2h -o short-iso-precise > minion.log\n";
 
+/// The content of one file in the bundle, or the reason why it could not be collected.
 type Part = Result<Value, String>;
 
-/// This program, and which variables steer it: names only.
+/// Describes this program: its version, its platform, and the names (not the values) of the
+/// `SALTERN_` environment variables that are set. `now` is in Unix microseconds.
 fn about(now: u64) -> Part {
     let variables = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
     let mut variables: Vec<String> =
         variables.filter(|name| name.starts_with("SALTERN_")).collect();
     variables.sort();
     Ok(json!({
-        "version": env!("CARGO_PKG_VERSION"), "time": LogicalTime::from_unix_micros(now).to_string(),
-        "system": std::env::consts::OS, "architecture": std::env::consts::ARCH, "variables_set": variables,
+        "version": env!("CARGO_PKG_VERSION"),
+        "time": LogicalTime::from_unix_micros(now).to_string(),
+        "system": std::env::consts::OS,
+        "architecture": std::env::consts::ARCH,
+        "variables_set": variables,
     }))
 }
 
-/// Asks the masters.
+/// Fetches the status, settings, minion counts, jobs, metrics and readiness from the masters, and
+/// appends each to `parts` with its file name.
+///
+/// Fails if the cluster status cannot be fetched. Any other failed request is recorded in its part.
 async fn ask(
     client: &mut Client,
     screen: &mut Screen,
@@ -133,24 +149,33 @@ async fn ask(
 ) -> Result<(), CliError> {
     screen.progress("asking the masters …")?;
     let status = client.get::<ClusterStatus>("/v1/cluster/status", "").await?;
-    let answered = json!({ "revision": status.revision, "as_of": status.as_of, "master": status.master, "stale_ms": status.stale_ms });
+    let response_metadata = json!({
+        "revision": status.revision,
+        "as_of": status.as_of,
+        "master": status.master,
+        "stale_ms": status.stale_ms
+    });
     parts.push(("status.json", Ok(document(&status.value))));
-    parts.push(("answer.json", Ok(answered)));
+    parts.push(("answer.json", Ok(response_metadata)));
+
     let settings = client.get::<Value>("/v1/config", "").await;
     parts.push((
         "settings.json",
-        settings.map(|answer| answer.value).map_err(|error| error.to_string()),
+        settings.map(|response| response.value).map_err(|error| error.to_string()),
     ));
+
     let minions = client.get::<MinionList>("/v1/minions", "").await;
     parts.push((
         "minions.json",
-        minions.map(|answer| presence(&answer.value)).map_err(|error| error.to_string()),
+        minions.map(|response| presence(&response.value)).map_err(|error| error.to_string()),
     ));
+
     let jobs = client.get::<JobPage>("/v1/jobs", &format!("limit={JOBS}")).await;
     parts.push((
         "jobs.json",
-        jobs.map(|answer| jobs_without_words(&answer.value)).map_err(|error| error.to_string()),
+        jobs.map(|response| jobs_without_words(&response.value)).map_err(|error| error.to_string()),
     ));
+
     for (name, path) in [("metrics.txt", "/metrics"), ("readyz.txt", "/readyz?verbose")] {
         parts.push((name, text(client, path).await));
     }
@@ -159,6 +184,7 @@ async fn ask(
     Ok(())
 }
 
+/// Downloads the plain-text API resource at `path`.
 async fn text(client: &mut Client, path: &str) -> Part {
     let reply = client.download(path).await.map_err(|error| error.to_string())?;
     let bytes =
@@ -166,12 +192,12 @@ async fn text(client: &mut Client, path: &str) -> Part {
     Ok(String::from_utf8_lossy(&bytes).into_owned().into())
 }
 
-/// How many minions are where, without their grains.
+/// Counts the minions by connection state and master. Their grains are left out.
 fn presence(list: &MinionList) -> Value {
-    let mut masters = Map::new();
+    let mut counts = Map::new();
     let mut count = |name: String| {
-        let before = masters.get(&name).and_then(Value::as_u64).unwrap_or(0);
-        masters.insert(name, (before + 1).into());
+        let before = counts.get(&name).and_then(Value::as_u64).unwrap_or(0);
+        counts.insert(name, (before + 1).into());
     };
 
     for minion in &list.minions {
@@ -183,20 +209,32 @@ fn presence(list: &MinionList) -> Value {
         });
     }
 
-    json!({ "minions": list.minions.len(), "masters_heard": list.masters_heard, "masters_all": list.masters_all, "presence": masters })
+    json!({
+        "minions": list.minions.len(),
+        "masters_heard": list.masters_heard,
+        "masters_all": list.masters_all,
+        "presence": counts
+    })
 }
 
-/// Jobs without their arguments: what was run, by whom, and how far it is.
+/// Lists each job's function, user and progress, but not its arguments.
 fn jobs_without_words(page: &JobPage) -> Value {
     let job = |job: &saltern_wire::api::JobSummary| {
         json!({
-            "jid": job.jid, "fun": job.function, "user": job.user, "opened": job.opened, "state": job.state,
-            "targeted": job.targeted, "returned": job.returned, "batch": job.batch,
+            "jid": job.jid,
+            "fun": job.function,
+            "user": job.user,
+            "opened": job.opened,
+            "state": job.state,
+            "targeted": job.targeted,
+            "returned": job.returned,
+            "batch": job.batch,
         })
     };
     page.jobs.iter().map(job).collect()
 }
 
+/// Creates `file` with mode 0600, writes `bytes` and syncs it. Fails if the file already exists.
 fn write(file: &std::path::Path, bytes: &[u8]) -> std::io::Result<()> {
     let mut out =
         std::fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(file)?;
@@ -204,7 +242,7 @@ fn write(file: &std::path::Path, bytes: &[u8]) -> std::io::Result<()> {
     out.sync_all()
 }
 
-/// What was written.
+/// The debug bundle that was written: its path, its size and the names of the files in it.
 #[derive(Serialize, JsonSchema)]
 pub(in crate::cli) struct Bundled {
     file: PathBuf,

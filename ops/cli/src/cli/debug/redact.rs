@@ -1,16 +1,16 @@
-//! Takes out of a text or a document whatever may be a secret. It takes too much rather than too
-//! little.
+//! Removes possible secrets from text and JSON values. In doubt, it removes too much rather than
+//! too little.
 //!
-//! Three filters: names that suggest secrets, blocks of PEM, and runs of characters that are long
-//! enough to be a key. Public names of the cluster and of its CA are long as well, and are let
-//! through by their field's name.
+//! Three things are redacted: values whose name suggests a secret, PEM blocks, and runs of
+//! characters that are long enough to be a key. The cluster id and the CA fingerprint are long too,
+//! but they are public, so their fields are exempt by name.
 
 use saltern_wire::{Map, Value};
 
-/// What stands in the place of a secret.
+/// The placeholder that replaces a secret.
 const REDACTED: &str = "(redacted)";
 
-/// Parts of names that speak of secrets.
+/// Substrings that mark a field or variable name as holding a secret.
 const SPEAKING: [&str; 9] = [
     "secret",
     "token",
@@ -23,15 +23,17 @@ const SPEAKING: [&str; 9] = [
     "bearer",
 ];
 
-/// Fields with long public names: which cluster, and what minions pin.
+/// Fields whose values look like keys but are public: the cluster id and the fingerprints that
+/// minions pin.
 const PUBLIC: [&str; 3] = ["cluster", "ca_fingerprint", "fingerprint"];
 
-/// A run of so many letters, digits and the like may be a key: 128 bits have 32 hexadecimal digits,
-/// or 22 in base64. Jids have 20.
+/// The longest run of letters and digits that is never treated as a key. A 128-bit key has 32
+/// hexadecimal digits, or 22 characters in base64. A job id has 20 digits.
 const RUN_MAX: usize = 21;
 
-/// A document without secrets. The recursion is as deep as the value, which the JSON parser has
-/// bounded to 128.
+/// Returns a copy of a JSON value with possible secrets replaced by a placeholder.
+///
+/// The recursion is as deep as the value, whose nesting the JSON parser has limited to 128.
 pub fn redact_value(value: &Value) -> Value {
     match value {
         Value::Object(map) => map
@@ -45,19 +47,21 @@ pub fn redact_value(value: &Value) -> Value {
     }
 }
 
+/// Redacts the value of the object field `name`, taking the name into account.
 fn field(name: &str, value: &Value) -> Value {
     let lower = name.to_lowercase();
-    let speaks = SPEAKING.iter().any(|part| lower.contains(part));
+    let has_secret_name = SPEAKING.iter().any(|part| lower.contains(part));
     match value {
-        // Figures about secrets are none: how many tokens, how long they live.
+        // Numbers about secrets, such as a token count or a lifetime, are not secret themselves.
         Value::Null | Value::Bool(_) | Value::Number(_) => value.clone(),
-        Value::String(_) | Value::Array(_) | Value::Object(_) if speaks => REDACTED.into(),
+        Value::String(_) | Value::Array(_) | Value::Object(_) if has_secret_name => REDACTED.into(),
         Value::String(text) if PUBLIC.contains(&lower.as_str()) => text.as_str().into(),
         Value::String(_) | Value::Array(_) | Value::Object(_) => redact_value(value),
     }
 }
 
-/// A text without secrets, line by line.
+/// Returns a copy of `text` with PEM blocks and possible secrets in each line replaced by a
+/// placeholder.
 pub fn redact_text(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     let mut inside_pem = false;
@@ -78,7 +82,8 @@ pub fn redact_text(text: &str) -> String {
     out
 }
 
-/// Long runs, and what stands behind a speaking name and `=` or `:`.
+/// Redacts one line: runs of characters that look like keys, and the value in `NAME=VALUE` or
+/// `NAME: VALUE` if the name suggests a secret.
 fn redact_line(line: &str) -> String {
     let mut out = String::with_capacity(line.len());
     let mut run = String::new();
@@ -93,6 +98,7 @@ fn redact_line(line: &str) -> String {
     }
 
     out.push_str(&kept(&run));
+
     match spoken(&out) {
         Some(at) => {
             format!("{}{REDACTED}{}", &out[..at], if out.ends_with('\n') { "\n" } else { "" })
@@ -101,20 +107,25 @@ fn redact_line(line: &str) -> String {
     }
 }
 
-/// Where the value of a line begins that is `NAME=…` or `NAME: …` with a speaking name of one word.
+/// Returns the byte offset of the value if `line` has the form `NAME=VALUE` or `NAME: VALUE` and
+/// the last word of the name suggests a secret. Returns `None` if the value is empty or a number.
 fn spoken(line: &str) -> Option<usize> {
     let at = line.find(['=', ':'])?;
     let name = line[..at].trim().to_lowercase();
     let word = name.rsplit([' ', '\t']).next().unwrap_or_default();
     let value = line[at + 1..].trim();
-    (SPEAKING.iter().any(|part| word.contains(part))
+    let is_secret = SPEAKING.iter().any(|part| word.contains(part))
         && !value.is_empty()
-        && value.parse::<f64>().is_err())
-    .then_some(at + 1)
+        && value.parse::<f64>().is_err();
+    is_secret.then_some(at + 1)
 }
 
-/// A run, unless it may be a key: long, and with digits among letters. Names of metrics and paths
-/// have no digits, or are words of them.
+/// Returns the placeholder if the character sequence `run` looks like a key, and otherwise `run`
+/// itself.
+///
+/// A key contains both letters and digits, and has a stretch of more than [`RUN_MAX`] characters
+/// without `_`, `-` or `/`. Metric names and paths pass, because they have no digits or consist of
+/// short words.
 fn kept(run: &str) -> String {
     let digits = run.bytes().filter(u8::is_ascii_digit).count();
     let letters = run.bytes().filter(u8::is_ascii_alphabetic).count();
@@ -132,15 +143,29 @@ mod tests {
         let hex = "0f1e2d3c4b5a69788796a5b4c3d2e1f00f1e2d3c4b5a69788796a5b4c3d2e1f0";
         let base = "q83vEjRWeJq83vEjRWeJASNFZ4mrze8BI0VniavN7w";
         let value = json!({
-            "state_secret": "short", "join": {"token": ["a", "b"]}, "note": format!("it is {hex} there"), "other": base,
-            "cluster": hex, "ca_fingerprint": hex, "tokens_max": 5, "address": "10.0.0.1:4505", "jid": "20261123000630290107",
+            "state_secret": "short",
+            "join": {"token": ["a", "b"]},
+            "note": format!("it is {hex} there"),
+            "other": base,
+            "cluster": hex,
+            "ca_fingerprint": hex,
+            "tokens_max": 5,
+            "address": "10.0.0.1:4505",
+            "jid": "20261123000630290107",
             "pem": "-----BEGIN PRIVATE KEY-----\nMC4CAQ\n-----END PRIVATE KEY-----\nafter",
             "list": [{"password": "hunter2"}],
         });
 
         let expect = json!({
-            "state_secret": REDACTED, "join": {"token": REDACTED}, "note": format!("it is {REDACTED} there"), "other": REDACTED,
-            "cluster": hex, "ca_fingerprint": hex, "tokens_max": 5, "address": "10.0.0.1:4505", "jid": "20261123000630290107",
+            "state_secret": REDACTED,
+            "join": {"token": REDACTED},
+            "note": format!("it is {REDACTED} there"),
+            "other": REDACTED,
+            "cluster": hex,
+            "ca_fingerprint": hex,
+            "tokens_max": 5,
+            "address": "10.0.0.1:4505",
+            "jid": "20261123000630290107",
             "pem": format!("{REDACTED}\nafter"),
             "list": [{"password": REDACTED}],
         });

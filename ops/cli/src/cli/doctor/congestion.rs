@@ -4,14 +4,16 @@ use super::Finding;
 use saltern_wire::api::{MemberStatus, MinionView};
 use std::collections::BTreeMap;
 
-/// The most hosts that one finding names.
+/// The maximum number of hosts named in one finding.
 const NAMES_MAX: usize = 5;
 
 const REMEDY: &str = "until then, transfers over long or lossy links may be many times slower; \
                       to accept that, set `tcp_congestion: system` there";
 
-/// Returns one note for each distinct refusal: a fleet that was made from one image has the same
-/// refusal everywhere.
+/// Returns one warning for each distinct error with which a kernel refused the configured TCP
+/// congestion control, naming the affected hosts.
+///
+/// Hosts are grouped because a fleet built from one image has the same error everywhere.
 pub fn judge(masters: &[MemberStatus], minions: &[MinionView]) -> Vec<Finding> {
     let masters = masters.iter().map(|master| (master.name.as_str(), &master.congestion_refusal));
     let minions = minions.iter().map(|minion| (minion.id.as_str(), &minion.congestion_refusal));

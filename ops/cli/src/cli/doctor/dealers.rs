@@ -1,10 +1,12 @@
-//! Judges the reports of masters that dealt a wrong part of the CA's key.
+//! Findings about masters that are reported to have handed out a wrong share of the CA's key.
 
 use super::Finding;
 use saltern_wire::api::member::WrongDealer;
 
-/// Returns the finding for one report. Other masters cannot check a report, so the remedy names the
-/// witness too.
+/// Returns the error finding for a report that the master `dealer` gave the master `witness` a
+/// wrong share of the CA's key.
+///
+/// No other master can verify such a report, so the remedy names both as suspects.
 pub fn judge_dealer(WrongDealer { dealer, witness }: &WrongDealer) -> Finding {
     let text = format!("it dealt a wrong part of the CA's key, as {witness} reports");
     let remedy = format!(

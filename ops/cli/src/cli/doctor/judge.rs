@@ -1,5 +1,6 @@
-//! What was measured, judged: pure. A finding names the figure, the limit where there is one, and
-//! what to change.
+//! Turns the cluster status and doctor's measurements into findings, without any I/O.
+//!
+//! A finding states the measured value, the limit if there is one, and the recommended fix.
 
 use super::Finding;
 use saltern_wire::api::{ClusterStatus, ClusterWarning, MemberStatus, MinionView};
@@ -8,74 +9,82 @@ use saltern_wire::profile::{Profile, ProfileChoice};
 use saltern_wire::time::latency;
 use std::collections::BTreeMap;
 
-/// Entries that a master may lack before that is worth knowing; what one commits in a few seconds
-/// under load.
+/// The replication lag, in log entries, above which a master gets a warning. A cluster under load
+/// commits this many entries in a few seconds.
 const LAG_NOTE: u64 = 10_000;
 
-/// A sync that takes longer at the 99th percentile slows every write down, in microseconds.
+/// The p99 fsync latency, in microseconds, from which the disk gets a warning, because it slows
+/// down every write.
 const SYNC_NOTE_US: u64 = 20_000;
 
-/// A sync that takes longer at the 99th percentile holds heartbeats up on a LAN profile, in
-/// microseconds.
+/// The p99 fsync latency, in microseconds, from which the disk gets an error, because it delays
+/// heartbeats on the LAN timing profile.
 const SYNC_WRONG_US: u64 = 100_000;
 
-/// Share of a disk that should be free: a snapshot and its copy must fit beside the data.
+/// The percentage of free disk space below which a warning is given. A snapshot and its copy must
+/// fit next to the data.
 const FREE_NOTE_PERCENT: u64 = 15;
 
-/// Below this share a master soon takes no writes.
+/// The percentage of free disk space below which an error is given, because the master will soon
+/// refuse writes.
 const FREE_WRONG_PERCENT: u64 = 5;
 
-/// Descriptors that a master needs even without minions: log, state, mesh, API.
+/// The number of file descriptors that a master needs without any minions, for its log, tables,
+/// mesh and API.
 const DESCRIPTORS_OWN: u64 = 2_048;
 
-/// Descriptors of one attached minion: its session and its subscription.
+/// The number of file descriptors that each connected minion uses on a master: one for its session
+/// and one for its fan-out subscription.
 const DESCRIPTORS_PER_MINION: u64 = 2;
 
-/// Seconds by which clocks may differ before that is worth knowing: times in lists are compared by
-/// people.
+/// The clock difference, in seconds, above which a warning is given. It is small because operators
+/// compare the timestamps in lists.
 const CLOCK_NOTE_S: u64 = 2;
 
-/// Seconds by which a clock is wrong.
+/// The clock difference, in seconds, above which an error is given.
 const CLOCK_WRONG_S: u64 = 60;
 
-/// A certificate that ends sooner is worth knowing, in days.
+/// The remaining validity of a certificate, in days, below which a warning is given.
 const CERTIFICATE_NOTE_DAYS: i64 = 30;
 
-/// Seconds after which a scheduled backup is old: it is made at least daily.
+/// The age, in seconds, above which the newest scheduled backup gets a warning. Scheduled backups
+/// run at least daily.
 const BACKUP_OLD_S: u64 = 2 * 86_400;
 
-/// What came of reaching one master.
+/// The results of probing one master's ports, certificate and clock from this machine.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Reached {
-    /// Its name.
+    /// The master's name.
     pub name: String,
-    /// Each port: its purpose, its address, and the system's error if it cannot be reached.
+    /// The probed ports, each as its purpose, its address, and the connection error if it is
+    /// unreachable.
     pub ports: Vec<(&'static str, String, Option<String>)>,
-    /// Days until its certificate ends, or why it is not believed; nothing if its port was not
-    /// reached.
+    /// The number of days until the master's certificate expires, or the reason why it is not
+    /// trusted. `None` if the API port was unreachable.
     pub certificate: Option<Result<i64, String>>,
-    /// Seconds by which its clock is ahead of this machine's (negative: behind), if it told its
-    /// time.
+    /// The number of seconds by which the master's clock is ahead of this machine's (negative if
+    /// behind). `None` if the master did not report its time.
     pub clock_ahead_s: Option<i64>,
 }
 
-/// What was measured on this machine.
+/// The measurements that doctor took on this machine.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Local {
-    /// The directory that was measured.
+    /// The data directory whose disk was measured.
     pub dir: String,
-    /// Median and 99th percentile of a synced write of 4 KiB, in microseconds, or why there is
-    /// none.
+    /// The median and 99th-percentile latency of a synced 4 KiB write, in microseconds, or the
+    /// reason why it could not be measured.
     pub sync_us: Option<Result<(u64, u64), String>>,
-    /// Free and all bytes of the directory's disk.
+    /// The free and the total size of the directory's disk, in bytes.
     pub space: Option<(u64, u64)>,
-    /// Most open files of every `saltern-master` that runs here, by process id.
+    /// The open-file limit of each `saltern-master` process on this machine, by process id.
     pub files_max: BTreeMap<u32, u64>,
-    /// Whether the system says that its clock is synchronised, if it says anything.
+    /// Whether systemd reports the clock as synchronised. `None` if that is unknown.
     pub clock_synced: Option<bool>,
 }
 
-/// What is wrong with a minion, if anything is.
+/// Returns an error finding if `minion` has been cloned or reports a storage error, and otherwise
+/// `None`.
 pub fn judge_minion(minion: &MinionView) -> Option<Finding> {
     let id = minion.id.as_str();
     if minion.cloned.is_some() {
@@ -86,11 +95,13 @@ pub fn judge_minion(minion: &MinionView) -> Option<Finding> {
         "make room, or make the directory writable: by `saltern run {id} cmd.run …` while its \
          reserve lasts, else on the host"
     );
-    minion.storage_error.as_ref().map(|trouble| Finding::error("minions", id, trouble, remedy))
+    minion.storage_error.as_ref().map(|error| Finding::error("minions", id, error, remedy))
 }
 
-/// Reports the minions that cannot reach a fan-out. They share one finding, because one firewall
-/// rule or proxy is usually the cause.
+/// Returns a warning about the minions that cannot reach their master's fan-out (its publish port),
+/// or `None` if there are none.
+///
+/// These minions share one finding, because a single firewall rule or proxy is usually the cause.
 pub fn judge_fanout(minions: &[MinionView]) -> Option<Finding> {
     let mut affected =
         minions.iter().filter_map(|minion| Some((&minion.id, minion.fanout_error.as_ref()?)));
@@ -110,7 +121,11 @@ pub fn judge_fanout(minions: &[MinionView]) -> Option<Finding> {
     Some(Finding::warning("minions", &subject, text, remedy))
 }
 
-/// What the masters say of the cluster.
+/// Evaluates the cluster status: quorum, members, files, versions, latency, backups and the
+/// cluster's own warnings.
+///
+/// `answered_by` names the master that reported `status`, and `own_version` is the version of this
+/// program.
 pub fn judge_cluster(status: &ClusterStatus, answered_by: &str, own_version: &str) -> Vec<Finding> {
     let mut findings = vec![quorum(status)];
     findings.extend(status.members.iter().map(member));
@@ -124,13 +139,14 @@ pub fn judge_cluster(status: &ClusterStatus, answered_by: &str, own_version: &st
     findings
 }
 
+/// Converts a warning that the cluster itself reports into a finding.
 fn warning(warning: &ClusterWarning) -> Finding {
     let finding = if warning.is_error { Finding::error } else { Finding::warning };
     finding(&warning.check, &warning.subject, warning.text.clone(), warning.remedy.clone())
 }
 
-/// Reports a cluster that has chosen a slower profile by itself. It never returns to a faster one
-/// without an operator.
+/// Returns a warning if the cluster has switched itself from the LAN timing profile to a slower
+/// one. The cluster never switches back without an operator.
 fn slowed_down(status: &ClusterStatus) -> Option<Finding> {
     let timing = status.timing.as_ref()?;
     let profile = timing.timing;
@@ -149,6 +165,8 @@ fn slowed_down(status: &ClusterStatus) -> Option<Finding> {
     Some(Finding::warning("profile", "cluster", text, remedy))
 }
 
+/// Evaluates the quorum. No quorum is an error. A failure tolerance of 0 is an error too, except in
+/// a cluster with a single voter, where it is a warning.
 fn quorum(status: &ClusterStatus) -> Finding {
     let voters = status.members.iter().filter(|member| votes(member)).count();
     let text = format!(
@@ -185,6 +203,8 @@ fn votes(member: &MemberStatus) -> bool {
     matches!(member.role.as_str(), "leader" | "follower")
 }
 
+/// Evaluates one master: an error if it is quarantined or unreachable, and a warning if it lags far
+/// behind the log.
 fn member(member: &MemberStatus) -> Finding {
     let name = &member.name;
     if let Some(cause) = &member.quarantined {
@@ -219,6 +239,8 @@ fn member(member: &MemberStatus) -> Finding {
     }
 }
 
+/// Evaluates whether a master holds the file revisions that it should serve. Returns `None` if the
+/// master reported nothing about its files.
 fn revisions(member: &MemberStatus) -> Option<Finding> {
     let name = &member.name;
     let files = member.files.as_ref()?;
@@ -249,42 +271,49 @@ fn revisions(member: &MemberStatus) -> Option<Finding> {
     })
 }
 
+/// Returns an error finding for each problem that a master has with its file sources.
 fn sources(member: &MemberStatus) -> impl Iterator<Item = Finding> {
     let remedy = "mend that; until then the former revision is served";
     let problems = member.files.iter().flat_map(|files| &files.problems);
     problems.map(move |problem| Finding::error("sources", &member.name, problem.clone(), remedy))
 }
 
-fn versions(status: &ClusterStatus, own: &str) -> Finding {
-    let mut found: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+/// Warns if the masters run different versions, or a version other than `own_version`, which is
+/// this program's.
+fn versions(status: &ClusterStatus, own_version: &str) -> Finding {
+    let mut masters_by_version: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for member in &status.members {
         if let Some(version) = &member.version {
-            found.entry(version).or_default().push(&member.name);
+            masters_by_version.entry(version).or_default().push(&member.name);
         }
     }
 
-    let told: Vec<String> =
-        found.iter().map(|(version, names)| format!("{version} ({})", names.join(", "))).collect();
+    let descriptions: Vec<String> = masters_by_version
+        .iter()
+        .map(|(version, names)| format!("{version} ({})", names.join(", ")))
+        .collect();
     let text = format!(
-        "masters run {}; feature level {}; this program is {own}",
-        told.join(" and "),
+        "masters run {}; feature level {}; this program is {own_version}",
+        descriptions.join(" and "),
         status.level
     );
 
-    if found.len() > 1 {
+    if masters_by_version.len() > 1 {
         Finding::warning(
             "versions",
             "cluster",
             text,
             "finish the upgrade: new features wait for the last master",
         )
-    } else if found.keys().next().is_some_and(|version| *version != own) {
+    } else if masters_by_version.keys().next().is_some_and(|version| *version != own_version) {
         Finding::warning("versions", "cluster", text, "install the same version of this program")
     } else {
         Finding::ok("versions", "cluster", text)
     }
 }
 
+/// Evaluates whether the latency between the masters suits the timing profile, and whether all
+/// masters use that profile. The round trips were measured from the master `answered_by`.
 fn round_trips(status: &ClusterStatus, answered_by: &str) -> Finding {
     let worst = status
         .members
@@ -301,15 +330,20 @@ fn round_trips(status: &ClusterStatus, answered_by: &str) -> Finding {
         );
     };
 
-    let far = worst.map_or_else(
+    let slowest_link = worst.map_or_else(
         || "nothing measured yet".to_owned(),
         |(us, name)| format!("p99 from {answered_by} at most {} (to {name})", latency(us, 2)),
     );
-    let text = format!("{far}; heartbeat {} ms", timing.timing.timing().heartbeat_ms);
-    if let Some(unfit) = &timing.latency_warning {
+    let text = format!("{slowest_link}; heartbeat {} ms", timing.timing.timing().heartbeat_ms);
+    if let Some(latency_warning) = &timing.latency_warning {
         let remedy = "relieve the masters or their network, or let the cluster choose: \
                       saltern config set profile auto";
-        return Finding::error("round_trips", "cluster", format!("{text}; {unfit}"), remedy);
+        return Finding::error(
+            "round_trips",
+            "cluster",
+            format!("{text}; {latency_warning}"),
+            remedy,
+        );
     }
 
     if timing.mismatched_masters.is_empty() {
@@ -326,6 +360,8 @@ fn round_trips(status: &ClusterStatus, answered_by: &str) -> Finding {
     }
 }
 
+/// Evaluates the scheduled backups of the master `answered_by`. Returns `None` if that master
+/// reports no backup schedule.
 fn backups(status: &ClusterStatus, answered_by: &str) -> Option<Finding> {
     let backup = status.backup.as_ref()?;
     if let Some(failure) = &backup.failure {
@@ -363,15 +399,16 @@ fn backups(status: &ClusterStatus, answered_by: &str) -> Option<Finding> {
     })
 }
 
-/// What came of reaching every master.
-pub fn judge_reached(reached: &[Reached]) -> Vec<Finding> {
+/// Evaluates the probes of all masters, and returns findings about each master's ports, certificate
+/// and clock.
+pub fn judge_reached(probes: &[Reached]) -> Vec<Finding> {
     let mut findings = Vec::new();
-    for master in reached {
+    for master in probes {
         let closed: Vec<String> = master
             .ports
             .iter()
-            .filter_map(|(what, address, cause)| {
-                Some(format!("{what} {address} ({})", cause.as_ref()?))
+            .filter_map(|(purpose, address, cause)| {
+                Some(format!("{purpose} {address} ({})", cause.as_ref()?))
             })
             .collect();
 
@@ -397,11 +434,13 @@ pub fn judge_reached(reached: &[Reached]) -> Vec<Finding> {
     findings
 }
 
-/// Reports that this machine is outside the masters' network: the API answered at `server`, but no
-/// port of any master's own address is open from here. Closed ports say nothing about the masters
-/// then.
-pub fn judge_outside(reached: &[Reached], server: &str) -> Option<Finding> {
-    let mut ports = reached.iter().flat_map(|master| &master.ports);
+/// Returns a warning if this machine seems to be outside the masters' network, and otherwise
+/// `None`.
+///
+/// This is the case if the API responded over HTTPS at `server`, but no port at any master's own
+/// address is reachable. The closed ports then prove nothing about the masters.
+pub fn judge_outside(probes: &[Reached], server: &str) -> Option<Finding> {
+    let mut ports = probes.iter().flat_map(|master| &master.ports);
     let is_outside = server.starts_with("https://") && ports.all(|(_, _, error)| error.is_some());
 
     is_outside.then(|| {
@@ -413,6 +452,8 @@ pub fn judge_outside(reached: &[Reached], server: &str) -> Option<Finding> {
     })
 }
 
+/// Evaluates a master's certificate: an error if it is untrusted or expired, and a warning if it
+/// expires soon. Returns `None` if no certificate was obtained.
 fn certificate(master: &Reached) -> Option<Finding> {
     let name = &master.name;
     Some(match master.certificate.as_ref()? {
@@ -452,6 +493,8 @@ fn certificate(master: &Reached) -> Option<Finding> {
     })
 }
 
+/// Evaluates the difference between a master's clock and this machine's. Returns `None` if the
+/// master did not report its time.
 fn clock_of(master: &Reached) -> Option<Finding> {
     let ahead = master.clock_ahead_s?;
     let text = match ahead {
@@ -460,7 +503,7 @@ fn clock_of(master: &Reached) -> Option<Finding> {
         _ => format!("{} s behind this machine's", -ahead),
     };
     let remedy = "let chrony or systemd-timesyncd set both clocks; \
-                  the truth's own time is not moved by one of them";
+                  a single wrong clock does not change cluster time";
     Some(match ahead.unsigned_abs() {
         0..=CLOCK_NOTE_S => Finding::ok("clock", &master.name, text),
         apart if apart <= CLOCK_WRONG_S => Finding::warning("clock", &master.name, text, remedy),
@@ -468,7 +511,8 @@ fn clock_of(master: &Reached) -> Option<Finding> {
     })
 }
 
-/// What was measured on this machine.
+/// Evaluates the measurements of this machine: clock synchronisation, fsync latency, free disk
+/// space and open-file limits.
 pub fn judge_local(local: &Local, status: &ClusterStatus) -> Vec<Finding> {
     let here = "this machine";
     let mut findings = Vec::new();
@@ -489,8 +533,8 @@ pub fn judge_local(local: &Local, status: &ClusterStatus) -> Vec<Finding> {
     }
 
     findings.extend(local.sync_us.as_ref().map(|measured| sync(&local.dir, measured)));
-    if let Some((free, all)) = local.space.filter(|(_, all)| *all > 0) {
-        let percent = free.saturating_mul(100) / all;
+    if let Some((free, total)) = local.space.filter(|(_, total)| *total > 0) {
+        let percent = free.saturating_mul(100) / total;
         let text =
             format!("{percent} % of the disk of {} are free ({} MiB)", local.dir, free / (1 << 20));
         let remedy =
@@ -502,6 +546,7 @@ pub fn judge_local(local: &Local, status: &ClusterStatus) -> Vec<Finding> {
         });
     }
 
+    // After a failover, a single master may have to hold the connections of all minions.
     let needed = DESCRIPTORS_OWN + DESCRIPTORS_PER_MINION * status.minions_accepted;
     for (process, files_max) in &local.files_max {
         let text = format!(
@@ -525,6 +570,8 @@ pub fn judge_local(local: &Local, status: &ClusterStatus) -> Vec<Finding> {
     findings
 }
 
+/// Evaluates the fsync latency in `dir`. `measured` holds the median and the 99th percentile in
+/// microseconds, or the reason why the measurement failed.
 fn sync(dir: &str, measured: &Result<(u64, u64), String>) -> Finding {
     let here = "this machine";
     match measured {
@@ -559,12 +606,18 @@ mod tests {
 
     fn member_of(name: &str, role: &str) -> serde_json::Value {
         json!({
-            "id": 1, "name": name, "role": role, "state": "active", "region": "", "zone": "", "reachable": true,
-            "endpoints": {"fanout": "m:4505", "session": "m:4506", "mesh": "m:4510", "api": "m:4511"}, "lag": 0,
-            "version": "0.1.0", "round_trip": {"p50_us": 300, "p99_us": 1_250, "count": 9},
+            "id": 1, "name": name, "role": role, "state": "active",
+            "region": "", "zone": "", "reachable": true,
+            "endpoints": {
+                "fanout": "m:4505", "session": "m:4506", "mesh": "m:4510", "api": "m:4511"
+            },
+            "lag": 0,
+            "version": "0.1.0",
+            "round_trip": {"p50_us": 300, "p99_us": 1_250, "count": 9},
         })
     }
 
+    /// Returns the status of a healthy three-master cluster, after `change` has edited its JSON.
     fn status(change: impl FnOnce(&mut serde_json::Value)) -> ClusterStatus {
         let members = json!([
             member_of("m1", "leader"),
@@ -572,15 +625,17 @@ mod tests {
             member_of("m3", "follower")
         ]);
         let mut status = json!({
-            "cluster": "00".repeat(16), "ca_fingerprint": "ab".repeat(32), "quorum": true, "failure_tolerance": 1, "leader": "m1",
-            "term": 2, "members": members, "minions_accepted": 100, "minions_connected": 2, "jobs_open": 0, "level": 1, "master_list": [1, 4],
+            "cluster": "00".repeat(16), "ca_fingerprint": "ab".repeat(32),
+            "quorum": true, "failure_tolerance": 1, "leader": "m1", "term": 2, "members": members,
+            "minions_accepted": 100, "minions_connected": 2, "jobs_open": 0,
+            "level": 1, "master_list": [1, 4],
             "timing": {"profile": "lan", "timing": "lan"},
         });
         change(&mut status);
         serde_json::from_value(status).expect("a status")
     }
 
-    /// The findings of a check that are not fine.
+    /// Returns the check name, verdict and text of each warning or error in `findings`.
     fn faults(findings: &[Finding]) -> Vec<(String, Verdict, String)> {
         let faults = findings.iter().filter(|finding| finding.verdict != Verdict::Ok);
         faults
@@ -588,14 +643,16 @@ mod tests {
             .collect()
     }
 
-    fn check(found: &[Finding], check: &str, verdict: Verdict, part: &str) {
-        let hit = found.iter().any(|finding| {
+    /// Asserts that one of the findings has the given check name and verdict, contains
+    /// `expected_text`, and offers a remedy.
+    fn check(findings: &[Finding], check: &str, verdict: Verdict, expected_text: &str) {
+        let hit = findings.iter().any(|finding| {
             finding.check == check
                 && finding.verdict == verdict
-                && finding.text.contains(part)
+                && finding.text.contains(expected_text)
                 && finding.remedy.is_some()
         });
-        assert!(hit, "no {check} {verdict:?} with {part:?}: {found:?}");
+        assert!(hit, "no {check} {verdict:?} with {expected_text:?}: {findings:?}");
     }
 
     #[test]
@@ -605,6 +662,7 @@ mod tests {
 
     #[test]
     fn what_is_wrong_with_a_cluster_is_said_with_what_to_do() {
+        // Each case changes one thing in a healthy cluster's status.
         let judged =
             |change: fn(&mut serde_json::Value)| judge_cluster(&status(change), "m1", "0.1.0");
         check(&judged(|s| s["quorum"] = json!(false)), "quorum", Verdict::Error, "quorum NO");
@@ -658,19 +716,21 @@ mod tests {
             "m3",
         );
 
-        let backup = |s: &mut serde_json::Value| {
+        let failed_backup = |s: &mut serde_json::Value| {
             s["backup"] = json!({"dir": "/b", "bytes": 0, "kept": 0, "failure": "no space"});
         };
-        check(&judged(backup), "backups", Verdict::Error, "no space");
-        let old = |s: &mut serde_json::Value| {
+        check(&judged(failed_backup), "backups", Verdict::Error, "no space");
+
+        let old_backup = |s: &mut serde_json::Value| {
             s["backup"] = json!({"dir": "/b", "bytes": 9, "kept": 1, "age_seconds": 999_999});
         };
-        check(&judged(old), "backups", Verdict::Warning, "277 h old");
-        let one = |s: &mut serde_json::Value| {
+        check(&judged(old_backup), "backups", Verdict::Warning, "277 h old");
+
+        let single_master = |s: &mut serde_json::Value| {
             s["members"] = json!([member_of("m1", "leader")]);
             s["failure_tolerance"] = json!(0);
         };
-        check(&judged(one), "quorum", Verdict::Warning, "1 voters");
+        check(&judged(single_master), "quorum", Verdict::Warning, "1 voters");
     }
 
     #[test]
@@ -694,6 +754,7 @@ mod tests {
 
     #[test]
     fn ports_certificates_and_clocks_are_judged() {
+        // Each case changes one thing in the probe of a healthy master.
         let master = |change: fn(&mut Reached)| {
             let mut reached = Reached {
                 name: "m2".into(),
@@ -746,6 +807,7 @@ mod tests {
 
     #[test]
     fn this_machine_is_judged() {
+        // Each case changes one of the measurements of a healthy machine.
         let local = |change: fn(&mut Local)| {
             let mut local = Local {
                 dir: "/d".into(),

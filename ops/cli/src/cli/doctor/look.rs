@@ -1,4 +1,5 @@
-//! Looks at masters and at this machine; judges nothing.
+//! Probes the masters and measures this machine for `saltern doctor`. The module `judge` evaluates
+//! the results.
 
 use super::judge::{Local, Reached};
 use procfs::process::{LimitValue, Process, all_processes};
@@ -19,37 +20,41 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
-/// How long one port may take to answer: a few round trips to the other side of the world.
+/// The timeout for one probe. It allows a few round trips to the other side of the world.
 const PATIENCE: Duration = Duration::from_secs(3);
 
-/// Synced writes that are timed; at 20 ms each they take a second.
+/// The number of synced writes that are timed. At 20 ms each, they take one second.
 const SYNCS: usize = 50;
 
-/// Bytes of one synced write: about what one small batch of the log is.
+/// The size of one synced write in bytes, which is about that of a small batch of log entries.
 const SYNC_BYTES: usize = 4_096;
 
-/// Longest head of an answer that is read for the time in it.
+/// The maximum number of bytes of an HTTP response head that are read to find its `Date` header.
 const HEAD_BYTES_MAX: usize = 8_192;
 
-/// Reaches every port of every master, all at once.
+/// Probes the ports, certificate and clock of all masters concurrently.
 pub async fn masters(status: &ClusterStatus) -> Vec<Reached> {
-    let reach = status.members.iter().map(|member| reach(member, status.ca_fingerprint));
-    futures::future::join_all(reach).await
+    let probes = status.members.iter().map(|member| reach(member, status.ca_fingerprint));
+    futures::future::join_all(probes).await
 }
 
+/// Connects to the four ports of one master, and reads its certificate and clock from the API port.
+/// `ca` is the fingerprint of the CA that must have signed the certificate.
 async fn reach(member: &MemberStatus, ca: Fingerprint) -> Reached {
-    let ends = &member.endpoints;
+    let endpoints = &member.endpoints;
     let named = [
-        ("fan-out", &ends.fanout),
-        ("sessions", &ends.session),
-        ("masters", &ends.mesh),
-        ("API", &ends.api),
+        ("fan-out", &endpoints.fanout),
+        ("sessions", &endpoints.session),
+        ("masters", &endpoints.mesh),
+        ("API", &endpoints.api),
     ];
 
-    let open = named
-        .map(|(what, address)| async move { (what, address.to_string(), closed(address).await) });
-    let ports = futures::future::join_all(open).await;
-    let (certificate, clock_ahead_s) = match timeout(PATIENCE, greet(&ends.api, ca)).await {
+    let attempts = named.map(|(purpose, address)| async move {
+        (purpose, address.to_string(), closed(address).await)
+    });
+    let ports = futures::future::join_all(attempts).await;
+
+    let (certificate, clock_ahead_s) = match timeout(PATIENCE, greet(&endpoints.api, ca)).await {
         Ok(Ok((days, ahead))) => (Some(Ok(days)), ahead),
         Ok(Err(Greeting::Refused(cause))) => (Some(Err(cause)), None),
         Ok(Err(Greeting::Unreached)) | Err(_) => (None, None),
@@ -57,7 +62,7 @@ async fn reach(member: &MemberStatus, ca: Fingerprint) -> Reached {
     Reached { name: member.name.clone(), ports, certificate, clock_ahead_s }
 }
 
-/// The system's error if the port cannot be reached.
+/// Tries a TCP connection to `address`. Returns the error text, or `None` if it succeeds.
 async fn closed(address: &Address) -> Option<String> {
     match timeout(PATIENCE, TcpStream::connect((address.host(), address.port()))).await {
         Ok(Ok(_)) => None,
@@ -66,15 +71,19 @@ async fn closed(address: &Address) -> Option<String> {
     }
 }
 
-/// Why nothing is known of a certificate.
+/// The reason why a master's certificate could not be checked.
 enum Greeting {
-    /// No connection, which the check of the ports reports already.
+    /// The TCP connection failed, which the port check already reports.
     Unreached,
-    /// It is not believed.
+    /// The TLS handshake failed or the certificate is unreadable. Holds the reason.
     Refused(String),
 }
 
-/// Shakes hands with an API: days until its certificate ends, and how far its clock is ahead.
+/// Makes a TLS connection to a master's API and checks its certificate against the CA with
+/// fingerprint `ca`.
+///
+/// Returns the number of days until the certificate expires, and the number of seconds by which the
+/// master's clock is ahead of this machine's, if the master reported its time.
 async fn greet(address: &Address, ca: Fingerprint) -> Result<(i64, Option<i64>), Greeting> {
     let refused = |error: &dyn std::fmt::Display| Greeting::Refused(error.to_string());
     let config = tls::client(&Trust::Fingerprint(ca)).map_err(|error| refused(&error))?;
@@ -86,18 +95,24 @@ async fn greet(address: &Address, ca: Fingerprint) -> Result<(i64, Option<i64>),
         .connect(name, stream)
         .await
         .map_err(|error| refused(&error))?;
+
     let now = SystemClock::new().wall_unix_micros() / 1_000_000;
     let now = cast::saturating::<i64>(now);
     let certificate = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first());
-    let ends = certificate.and_then(|certificate| {
+    let expires = certificate.and_then(|certificate| {
         let (_, parsed) = X509Certificate::from_der(certificate).ok()?;
         Some(parsed.validity().not_after.timestamp())
     });
-    let ends = ends.ok_or_else(|| Greeting::Refused("it cannot be read".into()))?;
-    Ok(((ends - now) / 86_400, told_time(&mut stream).await.map(|told| told - now)))
+    let expires = expires.ok_or_else(|| Greeting::Refused("it cannot be read".into()))?;
+
+    Ok((
+        (expires - now) / 86_400,
+        told_time(&mut stream).await.map(|server_time| server_time - now),
+    ))
 }
 
-/// The time in the head of an answer.
+/// Sends an HTTP request over `stream` and returns the time in the response's `Date` header, in
+/// Unix seconds. Returns `None` on any failure.
 async fn told_time<S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin>(
     stream: &mut S,
 ) -> Option<i64> {
@@ -107,19 +122,19 @@ async fn told_time<S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin>(
         .ok()?;
 
     let mut head = Vec::new();
-    let mut piece = [0; 1_024];
+    let mut buffer = [0; 1_024];
     while head.len() < HEAD_BYTES_MAX && !head.windows(4).any(|window| window == b"\r\n\r\n") {
-        let read = stream.read(&mut piece).await.ok()?;
+        let read = stream.read(&mut buffer).await.ok()?;
         if read == 0 {
             break;
         }
-        head.extend_from_slice(&piece[..read]);
+        head.extend_from_slice(&buffer[..read]);
     }
 
     date(&String::from_utf8_lossy(&head))
 }
 
-/// The seconds since 1970 of the line `date:` of a head.
+/// Parses the `Date` header of an HTTP response head into Unix seconds.
 fn date(head: &str) -> Option<i64> {
     let line = head.lines().find_map(|line| {
         let (name, value) = line.split_once(':')?;
@@ -129,7 +144,8 @@ fn date(head: &str) -> Option<i64> {
     Some(parsed.timestamp().as_second())
 }
 
-/// Measures this machine, with `dir` as the place of the data.
+/// Measures this machine: the fsync latency and free space in the data directory `dir`, the
+/// masters' open-file limits, and clock synchronisation.
 pub async fn machine(dir: &Path) -> Local {
     let path = dir.to_path_buf();
     let measured = tokio::task::spawn_blocking(move || {
@@ -154,8 +170,8 @@ pub async fn machine(dir: &Path) -> Local {
     }
 }
 
-/// Times synced writes into a file of its own, which is taken away again: median and 99th
-/// percentile, in microseconds.
+/// Times synced writes to a temporary file in `dir`, and returns the median and the 99th percentile
+/// in microseconds. The file is removed afterwards.
 fn syncs(dir: &Path) -> Result<(u64, u64), String> {
     let clock = SystemClock::new();
     let mut file = tempfile::Builder::new()
@@ -163,21 +179,21 @@ fn syncs(dir: &Path) -> Result<(u64, u64), String> {
         .tempfile_in(dir)
         .map_err(|error| error.to_string())?;
 
-    let mut took = Vec::with_capacity(SYNCS);
+    let mut latencies = Vec::with_capacity(SYNCS);
     for _ in 0..SYNCS {
-        let begun = clock.monotonic();
+        let start = clock.monotonic();
         file.write_all(&[0x5a; SYNC_BYTES])
             .and_then(|()| file.as_file().sync_data())
             .map_err(|error| error.to_string())?;
-        took.push(cast::micros(clock.monotonic().saturating_sub(begun)));
+        latencies.push(cast::micros(clock.monotonic().saturating_sub(start)));
     }
 
-    took.sort_unstable();
-    Ok((took[SYNCS / 2], took[SYNCS * 99 / 100]))
+    latencies.sort_unstable();
+    Ok((latencies[SYNCS / 2], latencies[SYNCS * 99 / 100]))
 }
 
-/// Most open files of every master that runs here, by process id. Processes that may not be looked
-/// at are left out.
+/// Returns the open-file limit of each `saltern-master` process on this machine, by process id.
+/// Processes that this user may not inspect are omitted.
 fn files_max() -> BTreeMap<u32, u64> {
     let Ok(processes) = all_processes() else { return BTreeMap::new() };
 
@@ -196,7 +212,8 @@ fn open_files(process: &Process) -> Option<u64> {
     }
 }
 
-/// What systemd says of the clock; nothing where there is no systemd.
+/// Returns whether systemd reports the clock as synchronised, or `None` if `timedatectl` gives no
+/// result, as on a system without systemd.
 async fn clock_synced() -> Option<bool> {
     let mut command = tokio::process::Command::new("timedatectl");
     command.args(["show", "--property=NTPSynchronized", "--value"]).kill_on_drop(true);
@@ -226,6 +243,7 @@ mod tests {
         );
 
         assert_eq!(date("HTTP/1.1 200 OK\r\n\r\n"), None);
+
         let myself = Process::myself().expect("/proc is mounted");
         let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
         assert_eq!(open_files(&myself), Some(limit.unwrap_or(u64::MAX)));
@@ -237,8 +255,8 @@ mod tests {
         let left: Vec<_> = std::fs::read_dir(dir.path()).expect("a directory").collect();
         assert!(left.is_empty(), "{left:?}");
 
-        // A directory of this test's own: packages of the system may make /nonexistent, which they
-        // call a home.
+        // Use a missing path inside the test's own directory. `/nonexistent` may exist, because
+        // some system packages create it as a home directory.
         assert!(syncs(&dir.path().join("missing")).is_err());
     }
 }

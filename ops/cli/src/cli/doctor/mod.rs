@@ -1,12 +1,13 @@
-//! `saltern doctor`: looks at the cluster and at this machine, and says what to change.
+//! `saltern doctor`: checks the cluster and this machine, and recommends fixes.
 //!
-//! ```text
-//!   masters (API) ─ status · certificates · ports · clocks ─┐
-//!   this machine ── fsync · space · limits · clock ─────────┴─▶ findings: ok, warning, error with a remedy ─▶ exit 0 or 1
-//! ```
+//! It reads the cluster status from the API, and probes each master's ports, certificate and clock.
+//! On this machine it measures fsync latency, free disk space, open-file limits and clock
+//! synchronisation. Each check yields a finding: ok, or a warning or an error with a remedy. The
+//! exit code is 1 if there is any error, and otherwise 0.
 //!
-//! What is measured is in [`look`], what it means in [`judge`], which is pure. It changes nothing
-//! but a file of its own in the data directory, which it takes away again.
+//! The module [`probe`] takes the measurements, and [`judge`] evaluates them without any I/O. The
+//! command changes nothing, apart from a temporary file in the data directory that it removes
+//! again.
 
 mod congestion;
 mod dealers;
@@ -27,60 +28,60 @@ use std::sync::Arc;
 
 use judge::{judge_cluster, judge_local, judge_reached};
 
-/// What `doctor` takes.
+/// The arguments of `saltern doctor`.
 #[derive(Debug, Clone, clap::Args)]
 #[command(after_help = "Example:\n  saltern doctor -o table\n\n\
                         Exit codes: 0 nothing is wrong, 1 something is, \
                         69 no master is reachable")]
 pub struct DoctorArguments {
-    /// Where this machine's master keeps its data; how fast its disk syncs is measured there
+    /// The data directory of this machine's master, in which the fsync latency is measured
     #[arg(long, value_name = "DIR", default_value = "/var/lib/saltern/master")]
     data_dir: PathBuf,
-    /// Measure nothing on this machine
+    /// Skip the checks of this machine
     #[arg(long)]
     no_local: bool,
 }
 
 impl DoctorArguments {
-    /// For a master that keeps its data there.
+    /// Returns arguments that run all checks, with `data_dir` as the local master's data directory.
     pub(super) fn at(data_dir: PathBuf) -> Self {
         Self { data_dir, no_local: false }
     }
 }
 
-/// How one thing is.
+/// The severity of a finding.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
 )]
 #[serde(rename_all = "snake_case")]
 pub enum Verdict {
-    /// As it should be.
+    /// The check passed.
     Ok,
-    /// Worth knowing.
+    /// Something deserves attention, but is not an error.
     Warning,
-    /// To be changed.
+    /// Something is wrong and must be fixed.
     Error,
 }
 
-/// One thing that was looked at.
+/// The result of one check on one subject.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Finding {
-    /// What: quorum, members, clock, disk, limits, ports, certificates, versions, round_trips,
-    /// backups, minions, congestion.
+    /// The name of the check, such as quorum, members, clock, disk, limits, ports, certificates,
+    /// versions, round_trips, backups, minions or congestion.
     pub check: String,
-    /// Whose: the cluster, a master or minion by name, or this machine.
+    /// The subject of the check: the cluster, the name of a master or minion, or this machine.
     pub subject: String,
-    /// How it is.
+    /// The severity of the finding.
     pub verdict: Verdict,
-    /// A sentence with the figures.
+    /// A description of the result, with the measured values.
     pub text: String,
-    /// What to change, where something is wrong.
+    /// The recommended fix. Absent if the check passed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub remedy: Option<String>,
 }
 
 impl Finding {
-    /// Something as it should be.
+    /// Creates a finding that `check` passed for `subject`.
     pub fn ok(check: &str, subject: &str, text: impl Into<String>) -> Self {
         Self {
             check: check.into(),
@@ -91,7 +92,7 @@ impl Finding {
         }
     }
 
-    /// Something worth knowing.
+    /// Creates a finding with the verdict `Warning` and a recommended fix.
     pub fn warning(
         check: &str,
         subject: &str,
@@ -108,7 +109,7 @@ impl Finding {
         }
     }
 
-    /// Something to be changed.
+    /// Creates a finding with the verdict `Error` and a recommended fix.
     pub fn error(
         check: &str,
         subject: &str,
@@ -126,7 +127,10 @@ impl Finding {
     }
 }
 
-/// Looks, judges and shows.
+/// Runs `saltern doctor` and prints its findings. Returns the exit code 1 if any finding is an
+/// error, and otherwise 0.
+///
+/// Fails if the cluster status or the minion list cannot be fetched, or output cannot be written.
 pub async fn run(
     arguments: DoctorArguments,
     global: &Global,
@@ -134,20 +138,23 @@ pub async fn run(
     screen: &mut Screen,
 ) -> Result<u8, CliError> {
     let findings = examine(&arguments, global, entropy, screen).await?;
-    let wrong = findings.iter().filter(|finding| finding.verdict == Verdict::Error).count();
+    let errors = findings.iter().filter(|finding| finding.verdict == Verdict::Error).count();
     screen.show(&Findings(findings))?;
 
-    if wrong > 0 {
-        screen.error(&if wrong == 1 {
+    if errors > 0 {
+        screen.error(&if errors == 1 {
             "1 thing is wrong".into()
         } else {
-            format!("{wrong} things are wrong")
+            format!("{errors} things are wrong")
         })?;
     }
-    Ok(u8::from(wrong > 0))
+    Ok(u8::from(errors > 0))
 }
 
-/// Everything that is found, the cluster first.
+/// Runs all checks and returns their findings, first those about the cluster and then those about
+/// this machine.
+///
+/// Fails if the cluster status or the minion list cannot be fetched.
 pub(super) async fn examine(
     arguments: &DoctorArguments,
     global: &Global,
@@ -156,30 +163,33 @@ pub(super) async fn examine(
 ) -> Result<Vec<Finding>, CliError> {
     screen.progress("asking the masters how they are …")?;
     let mut client = global.client(entropy)?;
-    let answer = client.get::<saltern_wire::api::ClusterStatus>("/v1/cluster/status", "").await?;
-    let status = answer.value;
-    let mut findings = judge_cluster(&status, &answer.master, env!("CARGO_PKG_VERSION"));
+    let response = client.get::<saltern_wire::api::ClusterStatus>("/v1/cluster/status", "").await?;
+    let status = response.value;
+    let mut findings = judge_cluster(&status, &response.master, env!("CARGO_PKG_VERSION"));
+
     let minions =
         client.get::<saltern_wire::api::MinionList>("/v1/minions", "").await?.value.minions;
     findings.extend(minions.iter().filter_map(judge::judge_minion));
     findings.extend(judge::judge_fanout(&minions));
     findings.extend(congestion::judge(&status.members, &minions));
+
     if let Ok(secrets) =
         client.get::<saltern_wire::api::member::SecretsView>("/v1/cluster/secrets", "").await
     {
         findings.extend(secrets.value.wrong_dealers.iter().map(dealers::judge_dealer));
     }
 
-    // Only admins are answered, and a master that cannot render now shows in other findings.
+    // An error is ignored here. Only admins may read this report, and a master that cannot render
+    // at the moment shows up in other findings.
     if let Ok(report) = client.get("/v1/pillar", "").await {
         findings.extend(pillar::judge_pillar(&report.value, &report.master));
     }
 
     screen.progress("reaching every port of every master …")?;
-    let reached = look::masters(&status).await;
-    match judge::judge_outside(&reached, &client.server()) {
+    let probes = look::masters(&status).await;
+    match judge::judge_outside(&probes, &client.server()) {
         Some(finding) => findings.push(finding),
-        None => findings.extend(judge_reached(&reached)),
+        None => findings.extend(judge_reached(&probes)),
     }
 
     if !arguments.no_local {
@@ -192,7 +202,7 @@ pub(super) async fn examine(
     Ok(findings)
 }
 
-/// All findings.
+/// The findings that `saltern doctor` prints.
 struct Findings(Vec<Finding>);
 
 impl Page for Findings {
@@ -207,11 +217,11 @@ impl Page for Findings {
     fn nested(&self) -> String {
         let mut out = String::new();
         for finding in &self.0 {
-            let (sign, color) = sign(finding.verdict);
+            let (label, color) = sign(finding.verdict);
             let head = format!("{} of {}", finding.check, finding.subject);
             out += &format!(
                 "{} {}: {}\n",
-                style::paint(color, sign),
+                style::paint(color, label),
                 style::paint(HEAD, &style::clean(&head)),
                 style::clean(&finding.text)
             );
@@ -241,6 +251,7 @@ impl Page for Findings {
     }
 }
 
+/// Returns the fixed-width label and the colour for a verdict.
 fn sign(verdict: Verdict) -> (&'static str, anstyle::Style) {
     match verdict {
         Verdict::Ok => ("ok   ", TEXT),

@@ -1,12 +1,13 @@
-//! What a master says of pillar and secrets, judged: pure. A cluster that has neither gets no
-//! finding.
+//! Turns a master's report on pillar and secrets into findings, without any I/O. A cluster that
+//! uses neither gets no findings.
 
 use super::Finding;
 use saltern_wire::pillar::PillarReport;
 
 const CHECK: &str = "pillar";
 
-/// `master` has made the report.
+/// Returns the findings for a pillar report: render errors, masters with differing settings,
+/// insecure settings and outdated secrets. `master` names the master that made the report.
 pub fn judge_pillar(report: &PillarReport, master: &str) -> Vec<Finding> {
     let PillarReport {
         rendered,
@@ -20,6 +21,7 @@ pub fn judge_pillar(report: &PillarReport, master: &str) -> Vec<Finding> {
         trusts_pillarenv,
     } = report;
 
+    // Report whether the pillar renders for every minion.
     let broken = |error: &String| {
         Finding::error(CHECK, master, error, "mend it: no state run starts without its pillar")
     };
@@ -36,7 +38,8 @@ pub fn judge_pillar(report: &PillarReport, master: &str) -> Vec<Finding> {
         findings.push(Finding::ok(CHECK, master, format!("renders for all {rendered} minions")));
     }
 
-    for other in differing {
+    // Every master must render the same pillar for a minion.
+    for other_master in differing {
         let text = format!(
             "its settings differ from those of {master}, so a minion's pillar depends on its \
              master"
@@ -44,7 +47,7 @@ pub fn judge_pillar(report: &PillarReport, master: &str) -> Vec<Finding> {
 
         findings.push(Finding::error(
             CHECK,
-            other,
+            other_master,
             text,
             "give all masters the same keys for pillar in master.yaml",
         ));
@@ -59,6 +62,7 @@ pub fn judge_pillar(report: &PillarReport, master: &str) -> Vec<Finding> {
         findings.push(Finding::warning(CHECK, "cluster", text, remedy));
     }
 
+    // Warn about settings and targets that can expose private pillar data.
     if *trusts_job_pillar {
         let text = "pillar_trust_job_pillar is on, so an operator can read the pillar of other \
                     minions with pillar=";
@@ -81,12 +85,12 @@ pub fn judge_pillar(report: &PillarReport, master: &str) -> Vec<Finding> {
         ));
     }
 
-    for place in exposed {
+    for location in exposed {
         let remedy = "if that pillar is private, go by id or by label: G@labels:NAME:VALUE";
         findings.push(Finding::warning(
             CHECK,
             "cluster",
-            format!("{place}, and a minion can invent grains"),
+            format!("{location}, and a minion can invent grains"),
             remedy,
         ));
     }

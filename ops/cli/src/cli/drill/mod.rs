@@ -1,7 +1,9 @@
-//! `saltern drill list|plan|run|report|schedule`: faults on purpose, with guardrails and a verdict.
+//! `saltern drill list|plan|run|report|schedule`. A drill injects faults into a live cluster on
+//! purpose, within safety limits called guardrails, and judges whether the cluster met its
+//! objectives.
 //!
-//! Exit codes of `run`: 0 every objective was met, 1 one was missed (or it could not be found out),
-//! 2 a guardrail broke it off or would not let it begin.
+//! `run` exits with 0 if every objective was met, and with 1 if one was missed or could not be
+//! determined. It exits with 2 if a guardrail aborted the drill or prevented its start.
 
 mod run;
 mod schedule;
@@ -16,20 +18,21 @@ use saltern_wire::io::Entropy;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// A guardrail broke the drill off, or would not let it begin.
+/// The exit code when a guardrail aborted the drill or prevented its start.
 pub(super) const EXIT_GUARDRAIL: u8 = 2;
 
-/// Verbs over drills.
+/// The subcommands of `saltern drill`.
 #[derive(Debug, clap::Subcommand)]
 pub enum DrillCommand {
-    /// Show the scenarios that there are
+    /// List the built-in scenarios
     #[command(after_help = "Example:\n  saltern drill list")]
     List,
-    /// Say what a scenario would do to this cluster now, whether it may, and what the forecast is.
+    /// Show what a scenario would do to this cluster, whether it is allowed, and the forecast.
     /// Changes nothing
     #[command(after_help = "Example:\n  saltern drill plan leader-crash")]
     Plan(run::RunArguments),
-    /// Run a scenario: steady state, faults, undo, recovery, verdict
+    /// Run a scenario: measure the steady state, inject the faults, undo them, wait for recovery,
+    /// and give a verdict
     #[command(after_help = "Example:\n  saltern config set drills_allowed true\n  saltern drill \
                             run leader-crash\n\n\
                             Ctrl-C breaks it off: everything is undone first. \
@@ -37,24 +40,27 @@ pub enum DrillCommand {
                             Exit codes:\n  0   every objective was met\n  1   one was missed, \
                             or it could not be found out\n  2   broken off by a guardrail")]
     Run(run::RunArguments),
-    /// Show what came of earlier runs
+    /// Show the results of earlier runs
     #[command(
         after_help = "Example:\n  saltern drill report\n  saltern drill report latest -o json"
     )]
     Report {
-        /// A run's id or the beginning of it, or `latest`; all of them in a table without
+        /// A run's id or a prefix of it, or `latest` [default: list all runs]
         run: Option<String>,
-        /// Where reports are kept
+        /// The directory in which reports are stored
         #[arg(long, value_name = "DIR", env = "SALTERN_DRILL_REPORTS")]
         reports: Option<PathBuf>,
     },
-    /// Print the systemd units of a game day: a service that runs a scenario, and a timer
+    /// Print a systemd service and timer that run a scenario on a schedule
     #[command(after_help = "Example:\n  saltern drill schedule leader-crash --on-calendar 'Tue \
                             *-*-* 10:00' --confirm 4f1c2a90 --write /etc/systemd/system")]
     Schedule(schedule::ScheduleArguments),
 }
 
-/// Carries out a verb.
+/// Runs a `saltern drill` subcommand and returns its exit code.
+///
+/// Fails if the scenario or the arguments are invalid, the masters cannot be reached, or output or
+/// a report cannot be written.
 pub async fn run(
     command: DrillCommand,
     global: &Global,
@@ -73,41 +79,49 @@ pub async fn run(
     }
 }
 
+/// Parses the scenarios that are built into this program.
 fn shipped() -> Result<Vec<Scenario>, CliError> {
     let parsed = SHIPPED.iter().map(|(name, text)| scenario::parse(&format!("{name}.yaml"), text));
     parsed.collect::<Result<_, _>>().map_err(|error| CliError::Usage(error.to_string()))
 }
 
-/// A scenario by its name, or out of a file.
-fn load(wanted: &str) -> Result<Scenario, CliError> {
+/// Loads a built-in scenario by its name, or a scenario file by its path. A path must contain `/`
+/// or `.`.
+///
+/// Fails with `Usage` if the name is unknown or the scenario is invalid, and with `Input` if the
+/// file is unreadable or too large.
+fn load(name_or_path: &str) -> Result<Scenario, CliError> {
     let usage = |error: scenario::ScenarioError| CliError::Usage(error.to_string());
-    if let Some((name, text)) = SHIPPED.iter().find(|(name, _)| *name == wanted) {
+    if let Some((name, text)) = SHIPPED.iter().find(|(name, _)| *name == name_or_path) {
         return scenario::parse(&format!("{name}.yaml"), text).map_err(usage);
     }
 
-    let path = PathBuf::from(wanted);
-    if !wanted.contains(['/', '.']) {
+    let path = PathBuf::from(name_or_path);
+    if !name_or_path.contains(['/', '.']) {
         let known: Vec<&str> = SHIPPED.iter().map(|(name, _)| *name).collect();
         let message = format!(
-            "there is no scenario {wanted:?}; there are {}, and files by their path",
+            "there is no scenario {name_or_path:?}; there are {}, and files by their path",
             known.join(", ")
         );
         return Err(CliError::Usage(message));
     }
 
-    let refuse = |cause: String| CliError::Input { path: path.clone(), cause };
-    let length = std::fs::metadata(&path).map_err(|error| refuse(error.to_string()))?.len();
+    let input_error = |cause: String| CliError::Input { path: path.clone(), cause };
+    let length = std::fs::metadata(&path).map_err(|error| input_error(error.to_string()))?.len();
     if length > FILE_BYTES_MAX {
-        return Err(refuse(format!(
+        return Err(input_error(format!(
             "it has {length} bytes, a scenario has at most {FILE_BYTES_MAX}"
         )));
     }
 
-    let text = std::fs::read_to_string(&path).map_err(|error| refuse(error.to_string()))?;
-    scenario::parse(wanted, &text).map_err(usage)
+    let text = std::fs::read_to_string(&path).map_err(|error| input_error(error.to_string()))?;
+    scenario::parse(name_or_path, &text).map_err(usage)
 }
 
-/// Where reports are kept, unless the operator names a directory.
+/// Returns the directory for drill reports: `given` if set, else `saltern/drills` under
+/// `$XDG_STATE_HOME` or `~/.local/state`.
+///
+/// Fails with `Usage` if none of these is available.
 fn reports_dir(given: Option<PathBuf>) -> Result<PathBuf, CliError> {
     let from_home = || {
         let state = std::env::var_os("XDG_STATE_HOME").map(PathBuf::from);
@@ -123,35 +137,39 @@ fn reports_dir(given: Option<PathBuf>) -> Result<PathBuf, CliError> {
     })
 }
 
+/// Prints the stored report that `selector` names, which is a prefix of a run's id or `latest`.
+/// Without a selector, lists all stored runs.
+///
+/// Returns the exit code of the run's verdict, 1 if no run matches, or 0 for the list.
 fn show_reports(
-    wanted: Option<&str>,
+    selector: Option<&str>,
     reports: Option<PathBuf>,
     screen: &mut Screen,
 ) -> Result<u8, CliError> {
     let dir = reports_dir(reports)?;
-    let mut found = report::all(&dir);
-    let Some(wanted) = wanted else {
-        if found.is_empty() {
+    let mut runs = report::all(&dir);
+    let Some(selector) = selector else {
+        if runs.is_empty() {
             screen.note(&format!("no run is kept in {}", dir.display()))?;
         }
-        screen.show(&shown::Runs(found))?;
+        screen.show(&shown::Runs(runs))?;
         return Ok(0);
     };
 
-    let place = match wanted {
-        "latest" => found.len().checked_sub(1),
-        beginning => found.iter().position(|(_, report)| report.drill.starts_with(beginning)),
+    let index = match selector {
+        "latest" => runs.len().checked_sub(1),
+        prefix => runs.iter().position(|(_, report)| report.drill.starts_with(prefix)),
     };
 
-    let Some(place) = place else {
+    let Some(index) = index else {
         screen.error(&format!(
-            "no run {wanted:?} is kept in {}: see `saltern drill report`",
+            "no run {selector:?} is kept in {}: see `saltern drill report`",
             dir.display()
         ))?;
         return Ok(1);
     };
 
-    let (path, report): (PathBuf, Report) = found.swap_remove(place);
+    let (path, report): (PathBuf, Report) = runs.swap_remove(index);
     let code = report.findings.verdict.exit_code();
     screen.show(&shown::Shown(report))?;
     screen.note(&format!("The page: {}", path.join("report.html").display()))?;

@@ -1,4 +1,8 @@
 //! `saltern drill plan` and `saltern drill run`.
+//!
+//! Both plan a scenario against the current state of the cluster. `run` then has the operator
+//! confirm the cluster's id, runs the drill, and stores a report on the masters and on this
+//! machine.
 
 use super::voice::{Narrator, say};
 use super::{EXIT_GUARDRAIL, load, reports_dir, shown};
@@ -24,36 +28,39 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
-/// Digits of a cluster's id that are enough to confirm it with.
+/// The minimum number of leading digits of the cluster id that the operator must give to confirm a
+/// drill.
 const CONFIRM_DIGITS_MIN: usize = 8;
 
-/// What is to be run, and how.
+/// The arguments of `saltern drill plan` and `saltern drill run`.
 #[derive(Debug, clap::Args)]
 pub struct RunArguments {
-    /// A shipped scenario's name, or the path of a YAML file
+    /// A built-in scenario's name, or the path of a YAML file
     pub scenario: String,
-    /// The cluster's id (8 digits or more), to guard against drilling the wrong one; asked for on a
-    /// terminal
+    /// The cluster's id (at least 8 digits), as a guard against drilling the wrong cluster;
+    /// prompted for on a terminal
     #[arg(long, value_name = "CLUSTER-ID")]
     pub confirm: Option<String>,
-    /// Only say what would be done
+    /// Only show what would be done
     #[arg(long)]
     pub dry_run: bool,
-    /// Minions that serve as canaries; connected ones are drawn otherwise
+    /// The minions that run test jobs during the drill [default: a random choice of connected
+    /// minions]
     #[arg(long, value_name = "MINION,…", value_delimiter = ',')]
     pub canaries: Vec<String>,
-    /// The minion that is given up where a key is revoked
+    /// The minion to give up, in a scenario that revokes a key
     #[arg(long, value_name = "MINION")]
     pub sacrifice: Option<String>,
-    /// What the canaries are drawn from
+    /// The seed for the random choice of canaries
     #[arg(long, value_name = "N")]
     pub seed: Option<u64>,
-    /// Where reports are kept
+    /// The directory in which reports are stored
     #[arg(long, value_name = "DIR", env = "SALTERN_DRILL_REPORTS")]
     pub reports: Option<PathBuf>,
 }
 
-/// What was found before anything is done.
+/// The plan of a drill and the facts about the cluster that were gathered before any fault is
+/// injected.
 struct Prepared {
     clients: Clients,
     status: ClusterStatus,
@@ -61,13 +68,20 @@ struct Prepared {
     plan: Plan,
     floor: Floor,
     forecast: Option<Forecast>,
+    /// The ids of the minions that run test jobs during the drill.
     canaries: Vec<String>,
+    /// The software version of each master by name, and of this program as `saltern`.
     versions: BTreeMap<String, String>,
     digest: String,
+    /// The seed with which the canaries were chosen.
     seed: u64,
 }
 
-/// Plans, and runs unless only the plan is wanted.
+/// Plans a drill and prints the plan. Unless `plan_only` or `--dry-run` is set, then asks for
+/// confirmation and runs the drill.
+///
+/// Returns `EXIT_GUARDRAIL` if the plan is refused, 0 if only an allowed plan was printed, and
+/// otherwise the exit code of the verdict.
 pub(super) async fn run(
     arguments: RunArguments,
     plan_only: bool,
@@ -104,6 +118,11 @@ pub(super) async fn run(
     perform(prepared, arguments.sacrifice, &reports, &clock, entropy, screen).await
 }
 
+/// Queries the masters, chooses the canary minions and plans `scenario` for the cluster. Changes
+/// nothing.
+///
+/// Fails if the masters cannot be reached, or if `--sacrifice` or `--canaries` names a minion that
+/// is not available.
 async fn prepare(
     scenario: Scenario,
     arguments: &RunArguments,
@@ -114,6 +133,8 @@ async fn prepare(
     let servers = global.servers()?;
     let token = servers.iter().find_map(|server| server.token()).cloned();
 
+    // Find out which masters respond, whether drills are allowed, and whether another drill is
+    // running.
     let Discovery { clients, status } = Clients::discover(servers, token, entropy).await?;
     let mut scene = Scene::of(&status);
     let mut digest = String::new();
@@ -128,6 +149,7 @@ async fn prepare(
         }
     }
 
+    // Check the minions that the arguments name.
     let minions = clients.any().get::<MinionList>("/v1/minions", "").await?.value;
     let connected: Vec<String> = minions
         .minions
@@ -135,6 +157,7 @@ async fn prepare(
         .filter(|minion| minion.presence == Presence::Connected)
         .map(|minion| minion.id.to_string())
         .collect();
+
     scene.sacrifice = arguments
         .sacrifice
         .clone()
@@ -149,6 +172,7 @@ async fn prepare(
     let plan = plan(&scenario, &scene);
     let floor = Floor::of(&scenario, &scene);
 
+    // Get a forecast if the plan takes masters offline. The drill can run without it.
     let forecast = if plan.offline.is_empty() {
         None
     } else {
@@ -159,7 +183,7 @@ async fn prepare(
             .get::<Forecast>("/v1/cluster/forecast", &parameters)
             .await
             .ok()
-            .map(|answer| answer.value)
+            .map(|response| response.value)
     };
 
     let mut versions: BTreeMap<String, String> = status
@@ -183,7 +207,11 @@ async fn prepare(
     })
 }
 
-/// The named ones, or some that are drawn.
+/// Returns the canaries, which are the minions that run test jobs during the drill.
+///
+/// Uses the minions named by `--canaries` if there are any. Otherwise chooses from `connected`
+/// pseudo-randomly by `seed`, and never chooses the `--sacrifice` minion. Fails with `Usage` if a
+/// named minion is not connected.
 fn canaries(
     scenario: &Scenario,
     arguments: &RunArguments,
@@ -206,8 +234,8 @@ fn canaries(
     Ok(connected)
 }
 
-/// A number for a name, another one for every seed (FNV-1a over both, stirred by the finalizer of
-/// splitmix64).
+/// Hashes `name` with `seed`, so that sorting names by the hash gives a different order for each
+/// seed. The hash is FNV-1a over both, followed by the finalizer of splitmix64.
 fn drawn(seed: u64, name: &str) -> u64 {
     let all = seed.to_be_bytes().into_iter().chain(name.bytes());
     let mut hash = all.fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
@@ -218,7 +246,11 @@ fn drawn(seed: u64, name: &str) -> u64 {
     hash ^ (hash >> 31)
 }
 
-/// Whether the operator means this cluster.
+/// Checks that the operator means the cluster with the id `cluster`. `given` is the value of
+/// `--confirm`. Without it, the id is prompted for on the terminal.
+///
+/// Fails with `Usage` unless the input is a prefix of the id with at least [`CONFIRM_DIGITS_MIN`]
+/// digits.
 fn confirm(cluster: &str, given: Option<&str>, screen: &mut Screen) -> Result<(), CliError> {
     let typed;
     let given = match given {
@@ -246,6 +278,11 @@ fn confirm(cluster: &str, given: Option<&str>, screen: &mut Screen) -> Result<()
     Err(CliError::Usage(format!("this is the cluster {cluster}, not {given:?}: nothing was done")))
 }
 
+/// Runs a prepared drill, judges its outcome, and stores and prints the report. Returns the exit
+/// code of the verdict.
+///
+/// `sacrifice` is the minion whose key the scenario may revoke, and `reports` is the local
+/// directory for reports.
 async fn perform(
     prepared: Prepared,
     sacrifice: Option<String>,
@@ -272,20 +309,23 @@ async fn perform(
     let began = clock.monotonic();
     let interrupted = CancellationToken::new();
 
-    // From here on no signal ends this program before everything is undone.
-    let listening = tokio::spawn(listen(asked_to_end(), interrupted.clone()));
+    // From here on, a signal only aborts the drill. The program does not exit before all faults are
+    // undone.
+    let signal_task = tokio::spawn(listen(asked_to_end(), interrupted.clone()));
     conduct.begin().await?;
-    let mut told = Narrator::new();
-    let mut outcome = conduct.run(interrupted, &mut told).await;
-    told.hush();
+    let mut narrator = Narrator::new();
+    let mut outcome = conduct.run(interrupted, &mut narrator).await;
+    narrator.hush();
 
-    // Stderr may be closed: the report is made all the same.
+    // Collect the results of the test jobs. Stderr may be closed, which must not prevent the
+    // report.
     let _ = screen.note("reading what became of every job …");
     conduct.tally(&mut outcome).await;
-    listening.abort();
+    signal_task.abort();
     let Outcome { notes, aborted } = outcome;
     let took_ms = cast::millis(clock.monotonic().saturating_sub(began));
 
+    // Judge the observations against the scenario's objectives, and assemble the report.
     let findings = judge(
         &prepared.scenario.objectives,
         &notes,
@@ -317,13 +357,16 @@ async fn perform(
         canaries: prepared.canaries,
     };
 
-    // The masters first: they are there when this machine's disk or terminal is not.
+    // Upload the report first, because the masters can store it even if this machine's disk or
+    // terminal has failed.
     hand_in(&prepared.clients, &report, screen).await;
     finish(&report, &notes, reports, screen)
 }
 
-/// Has every master keep the report, so that it is read where people look. What a master does not
-/// take is in the directory.
+/// Uploads the report to every master, so that other operators can read it there.
+///
+/// A failed upload only causes a warning, because the report is also written to the local
+/// directory.
 async fn hand_in(clients: &Clients, report: &Report, screen: &mut Screen) {
     let path = format!("/v1/drills/{}", report.name());
     let brief = report.brief();
@@ -338,6 +381,8 @@ async fn hand_in(clients: &Clients, report: &Report, screen: &mut Screen) {
     }
 }
 
+/// Writes the report and the drill's notes into the directory `reports`, and prints the report.
+/// Returns the exit code of the verdict.
 fn finish(
     report: &Report,
     notes: &[Note],
@@ -358,19 +403,22 @@ fn finish(
     Ok(report.findings.verdict.exit_code())
 }
 
+/// Formats a time in Unix microseconds as an RFC 3339 timestamp in whole seconds.
 fn started(wall_us: u64) -> String {
     let seconds = i64::try_from(wall_us / 1_000_000).unwrap_or(0);
     jiff::Timestamp::from_second(seconds).map_or_else(|_| "?".into(), |time| time.to_string())
 }
 
-/// Cancels `interrupted` when the operator presses Ctrl-C or goes away, or the system asks this
-/// program to end. The operator is told that the undo comes first.
-async fn listen(mut asked: AskedToEnd, interrupted: CancellationToken) {
+/// Cancels `interrupted` on Ctrl-C, a terminal hang-up or a termination signal, and prints that the
+/// faults will be undone first.
+///
+/// Keeps handling further signals until the task is aborted.
+async fn listen(mut signal: AskedToEnd, interrupted: CancellationToken) {
     loop {
-        asked.await;
+        signal.await;
         interrupted.cancel();
         say("breaking it off: everything is undone first, then the results are collected");
-        asked = asked_to_end();
+        signal = asked_to_end();
     }
 }
 
@@ -410,9 +458,14 @@ mod tests {
     #[test]
     fn only_this_clusters_id_confirms() {
         let mut screen = Screen::standard(Format::Json, ColorWhen::Never);
-        let mut asked = |given| confirm("4f1c2a90b7d3", Some(given), &mut screen).is_ok();
-        assert!(asked("4f1c2a90") && asked("4f1c2a90b7d3"));
-        assert!(!asked("4f1c") && !asked("") && !asked("4f1c2a91") && !asked("4f1c2a90b7d35"));
+        let mut confirms = |given| confirm("4f1c2a90b7d3", Some(given), &mut screen).is_ok();
+        assert!(confirms("4f1c2a90") && confirms("4f1c2a90b7d3"));
+        assert!(
+            !confirms("4f1c")
+                && !confirms("")
+                && !confirms("4f1c2a91")
+                && !confirms("4f1c2a90b7d35")
+        );
 
         let wrong = confirm("4f1c2a90b7d3", Some("00000000"), &mut screen)
             .expect_err("another one")

@@ -1,32 +1,35 @@
-//! `saltern drill schedule`: game days, by systemd's timers. They survive reboots, say when they
-//! run next, and leave a log; a clock inside this program would do none of that.
+//! `saltern drill schedule`: generates systemd units that run a drill regularly.
+//!
+//! A systemd timer survives reboots, shows its next run and leaves a log. A scheduler inside this
+//! program would do none of that.
 
 use super::load;
 use crate::cli::CliError;
 use crate::output::Screen;
 use std::path::PathBuf;
 
-/// What is run, when, and where the units go.
+/// The arguments of `saltern drill schedule`.
 #[derive(Debug, clap::Args)]
 pub struct ScheduleArguments {
-    /// A shipped scenario's name, or the absolute path of a YAML file
+    /// A built-in scenario's name, or the absolute path of a YAML file
     pub scenario: String,
-    /// When, as systemd writes it: see `systemd-analyze calendar`
+    /// The schedule, as a systemd calendar expression; see `systemd-analyze calendar`
     #[arg(long, value_name = "CALENDAR")]
     pub on_calendar: String,
-    /// The cluster's id, as `drill run` wants it
+    /// The cluster's id, which is passed to `drill run --confirm`
     #[arg(long, value_name = "CLUSTER-ID")]
     pub confirm: String,
-    /// The masters, as in --server; the socket of the master on that machine without
+    /// The masters, as for --server [default: the socket of the master on the machine that runs the
+    /// timer]
     #[arg(long, value_name = "URL,…")]
     pub servers: Option<String>,
-    /// The minion that is given up where a key is revoked
+    /// The minion to give up, in a scenario that revokes a key
     #[arg(long, value_name = "MINION")]
     pub sacrifice: Option<String>,
-    /// The user that runs it
+    /// The user that runs the drill
     #[arg(long, value_name = "USER", default_value = "root")]
     pub user: String,
-    /// The program, as that machine has it
+    /// The path of the saltern program on the machine that runs the timer
     #[arg(long, value_name = "PATH", default_value = "/usr/bin/saltern")]
     pub program: PathBuf,
     /// Write the units into this directory instead of printing them
@@ -34,7 +37,11 @@ pub struct ScheduleArguments {
     pub write: Option<PathBuf>,
 }
 
-/// Prints or writes the units.
+/// Prints the service and timer units, or writes them into the `--write` directory. Returns the
+/// exit code 0.
+///
+/// Fails if the scenario cannot be loaded or has a relative path, an argument contains a character
+/// that is special in a unit file, or a unit cannot be written.
 pub(super) fn run(arguments: &ScheduleArguments, screen: &mut Screen) -> Result<u8, CliError> {
     if arguments.scenario.contains('/') && !arguments.scenario.starts_with('/') {
         return Err(CliError::Usage(format!(
@@ -44,15 +51,18 @@ pub(super) fn run(arguments: &ScheduleArguments, screen: &mut Screen) -> Result<
     }
 
     let scenario = load(&arguments.scenario)?;
-    let words = [&arguments.scenario, &arguments.on_calendar, &arguments.confirm, &arguments.user];
-    let others = arguments.servers.iter().chain(&arguments.sacrifice);
-    if let Some(word) = words
+
+    // The arguments are pasted into the units without escaping, so reject special characters.
+    let required =
+        [&arguments.scenario, &arguments.on_calendar, &arguments.confirm, &arguments.user];
+    let optional = arguments.servers.iter().chain(&arguments.sacrifice);
+    if let Some(value) = required
         .into_iter()
-        .chain(others)
-        .find(|word| word.contains(['\n', '\r', '%', '$', '"', '\\']))
+        .chain(optional)
+        .find(|value| value.contains(['\n', '\r', '%', '$', '"', '\\']))
     {
         return Err(CliError::Usage(format!(
-            "{word:?} cannot stand in a unit: line ends, quotes and % mean something there"
+            "{value:?} cannot stand in a unit: line ends, quotes and % mean something there"
         )));
     }
 
@@ -90,6 +100,8 @@ pub(super) fn run(arguments: &ScheduleArguments, screen: &mut Screen) -> Result<
     Ok(0)
 }
 
+/// Returns the text of the systemd service unit that runs the drill once. `title` is the scenario's
+/// title.
 fn service(arguments: &ScheduleArguments, title: &str) -> String {
     let servers = arguments
         .servers
@@ -122,6 +134,7 @@ fn service(arguments: &ScheduleArguments, title: &str) -> String {
     )
 }
 
+/// Returns the text of the systemd timer unit that starts the service on schedule.
 fn timer(arguments: &ScheduleArguments, title: &str) -> String {
     format!(
         "[Unit]\n\
@@ -163,11 +176,11 @@ mod tests {
         let service =
             std::fs::read_to_string(dir.path().join("saltern-drill-leader-crash.service"))
                 .expect("there");
-        for words in [
+        for expected in [
             "drill run \"leader-crash\" --confirm 4f1c2a90 --sacrifice \"web-9\"",
             "SALTERN_SERVER=https://m1:4511,https://m2:4511",
         ] {
-            assert!(service.contains(words), "{service}");
+            assert!(service.contains(expected), "{service}");
         }
 
         let timer = std::fs::read_to_string(dir.path().join("saltern-drill-leader-crash.timer"))
@@ -187,10 +200,10 @@ mod tests {
                 .contains("cannot stand in a unit")
         );
 
-        let mut near = arguments("/nowhere".into());
-        near.scenario = "drills/mine.yaml".into();
+        let mut relative = arguments("/nowhere".into());
+        relative.scenario = "drills/mine.yaml".into();
         assert!(
-            run(&near, &mut screen)
+            run(&relative, &mut screen)
                 .expect_err("refused")
                 .to_string()
                 .contains("name the file absolutely")

@@ -1,4 +1,4 @@
-//! Drills as every format shows them.
+//! The output of the `saltern drill` commands in each format: scenario lists, plans and reports.
 
 use crate::output::style::{self, BAD, HEAD, TEXT, WARN};
 use crate::output::table::Table;
@@ -15,7 +15,7 @@ use serde::Serialize;
 use std::fmt::Write as _;
 use std::path::PathBuf;
 
-/// The scenarios.
+/// The output of `drill list`: the built-in scenarios.
 pub(super) struct Listed(pub Vec<Scenario>);
 
 impl Page for Listed {
@@ -48,7 +48,7 @@ impl Page for Listed {
     }
 }
 
-/// A plan.
+/// The plan of a drill, with its scenario, forecast, cluster id and canary minions.
 #[derive(Serialize, JsonSchema)]
 pub(in crate::cli) struct Planned {
     pub scenario: Scenario,
@@ -59,7 +59,8 @@ pub(in crate::cli) struct Planned {
 }
 
 impl Planned {
-    /// For people.
+    /// Formats the plan for the operator: its steps, the masters that it takes offline, the
+    /// forecast, the objectives, the canaries, and any reasons why it is not allowed.
     pub fn text(&self) -> String {
         let plan = &self.plan;
         let scenario = &self.scenario;
@@ -71,43 +72,45 @@ impl Planned {
             self.cluster
         );
 
-        let mut say = |what: &str, words: String| {
-            // Writing into a text cannot fail.
-            let _ = writeln!(out, "{:<16}{words}", format!("{what}:"));
+        let mut add_line = |label: &str, content: String| {
+            // Writing to a `String` cannot fail.
+            let _ = writeln!(out, "{:<16}{content}", format!("{label}:"));
         };
-        say("expected", scenario.hypothesis.clone());
+        add_line("expected", scenario.hypothesis.clone());
 
-        for (place, step) in plan.steps.iter().enumerate() {
+        for (index, step) in plan.steps.iter().enumerate() {
             let at = step
                 .at_ms
                 .filter(|at| *at > 0)
                 .map(|at| format!(" (at {})", human_millis(at)))
                 .unwrap_or_default();
-            say(&format!("step {}", place + 1), format!("{}{at}", step.description));
+            add_line(&format!("step {}", index + 1), format!("{}{at}", step.description));
         }
 
-        let gone: Vec<&str> = plan.offline.iter().map(String::as_str).collect();
-        if gone.is_empty() {
-            say("takes away", "no master".into());
+        let offline: Vec<&str> = plan.offline.iter().map(String::as_str).collect();
+        if offline.is_empty() {
+            add_line("takes away", "no master".into());
         } else {
             let (left, majority) = plan.voters_left;
-            say(
+            add_line(
                 "takes away",
                 format!(
                     "{} at one time; {left} voters are left, {majority} are a majority",
-                    gone.join(", ")
+                    offline.join(", ")
                 ),
             );
         }
 
+        // A forecast without a write gap means that the quorum would be lost.
         match self.forecast.as_ref().map(|forecast| (forecast.write_gap_ms, forecast.minions_moved))
         {
             None => {}
-            Some((None, moved)) => {
-                say("forecast", format!("writes stop until they are back; {moved} minions move"))
-            }
+            Some((None, moved)) => add_line(
+                "forecast",
+                format!("writes stop until they are back; {moved} minions move"),
+            ),
             Some((Some((from, to)), moved)) => {
-                say(
+                add_line(
                     "forecast",
                     format!(
                         "no writes for {} to {}; {moved} minions move",
@@ -118,7 +121,7 @@ impl Planned {
             }
         }
 
-        let minions = scenario
+        let minion_gap = scenario
             .objectives
             .minion_gap_p99_ms
             .map(|ms| format!(", minion gap p99 ≤ {}", human_millis(ms)));
@@ -126,24 +129,24 @@ impl Planned {
         let gap = human_millis(scenario.objectives.write_gap_ms);
         let lost = scenario.objectives.lost;
         let duplicated = scenario.objectives.duplicated;
-        say(
+        add_line(
             "objectives",
             format!(
                 "write gap ≤ {gap}{}, lost ≤ {lost}, duplicated ≤ {duplicated}",
-                minions.unwrap_or_default()
+                minion_gap.unwrap_or_default()
             ),
         );
 
         match self.canaries.as_slice() {
-            [] => say(
+            [] => add_line(
                 "canaries",
                 style::paint(WARN, "none: no minion is connected, so no job is watched"),
             ),
-            canaries => say("canaries", canaries.join(", ")),
+            canaries => add_line("canaries", canaries.join(", ")),
         }
 
         for refused in &plan.refused {
-            say("NOT ALLOWED", style::paint(BAD, refused));
+            add_line("NOT ALLOWED", style::paint(BAD, refused));
         }
 
         out
@@ -161,10 +164,10 @@ impl Page for Planned {
 
     fn table(&self) -> Table {
         let mut table = Table::new(&["STEP", "AT", "FOR", "WHAT"]);
-        for (place, step) in self.plan.steps.iter().enumerate() {
+        for (index, step) in self.plan.steps.iter().enumerate() {
             let at = step.at_ms.map(human_millis).unwrap_or_default();
             table.row([
-                (place + 1).to_string(),
+                (index + 1).to_string(),
                 at,
                 human_millis(step.for_ms),
                 step.description.clone(),
@@ -179,7 +182,7 @@ impl Page for Planned {
     }
 }
 
-/// A report.
+/// The printable report of one drill run.
 pub(super) struct Shown(pub Report);
 
 impl Page for Shown {
@@ -197,52 +200,62 @@ impl Page for Shown {
         };
         let verdict = style::paint(colour, findings.verdict.name());
         let mut out = format!("{}: {verdict}\n", style::paint(HEAD, &report.scenario.title));
-        let mut say = |what: &str, words: &str| {
-            // Writing into a text cannot fail.
-            let _ = writeln!(out, "  {:<26}{words}", format!("{what}:"));
+        let mut add_line = |label: &str, text: &str| {
+            // Writing to a `String` cannot fail.
+            let _ = writeln!(out, "  {:<26}{text}", format!("{label}:"));
         };
         if let Some(reason) = &report.aborted {
-            say("broken off", reason);
+            add_line("broken off", reason);
         }
 
-        for held in &findings.objectives {
-            let met = match held.met {
+        // Show each objective with its measured value.
+        for objective in &findings.objectives {
+            let met = match objective.met {
                 Some(true) => style::paint(TEXT, "met"),
                 Some(false) => style::paint(BAD, "MISSED"),
                 None => style::paint(WARN, "unknown"),
             };
-            say(&held.name, &format!("{} ({}) {met}", held.measured, held.objective));
+            add_line(
+                &objective.name,
+                &format!("{} ({}) {met}", objective.measured, objective.objective),
+            );
         }
 
+        // Show the time that each stage of the recovery took, if it was observed.
         let recovery = findings.recovery;
-        let part =
-            |what: &str, ms: Option<u64>| ms.map(|ms| format!("{what} {}", human_millis(ms)));
-        let parts = [
-            part("noticed after", recovery.detect_ms),
-            part("elected after", recovery.elect_ms),
-            part("first write after", recovery.first_write_ms),
-            part("all minions back after", recovery.minions_back_ms),
+        let milestone =
+            |label: &str, ms: Option<u64>| ms.map(|ms| format!("{label} {}", human_millis(ms)));
+        let milestones = [
+            milestone("noticed after", recovery.detect_ms),
+            milestone("elected after", recovery.elect_ms),
+            milestone("first write after", recovery.first_write_ms),
+            milestone("all minions back after", recovery.minions_back_ms),
         ];
 
-        let parts: Vec<String> = parts.into_iter().flatten().collect();
-        if !parts.is_empty() {
-            say("recovery", &parts.join(", "));
+        let milestones: Vec<String> = milestones.into_iter().flatten().collect();
+        if !milestones.is_empty() {
+            add_line("recovery", &milestones.join(", "));
         }
 
-        for [what, foretold, measured, off] in report.forecast_rows() {
-            say(&format!("forecast, {what}"), &format!("{foretold}; it was {measured}: {off}"));
+        // Compare the result with the forecast and with the previous run.
+        for [label, predicted, measured, deviation] in report.forecast_rows() {
+            add_line(
+                &format!("forecast, {label}"),
+                &format!("{predicted}; it was {measured}: {deviation}"),
+            );
         }
 
         if let Some(previous) = &report.previous {
             let gap = human_millis(previous.write_gap_ms);
-            say(
+            add_line(
                 "last time",
                 &format!("{}, write gap {gap} ({})", previous.verdict, previous.started),
             );
         }
 
+        // Show how much was checked, then the violations and the open questions.
         let counts = &findings.counts;
-        say(
+        add_line(
             "checked",
             &format!(
                 "{} writes against {} confirmed reads, {} jobs with {} of {} returns ({} never \
@@ -256,18 +269,17 @@ impl Page for Shown {
             ),
         );
 
-        for words in
-            findings.lost.1.iter().chain(&findings.duplicated.1).chain(&findings.violations)
+        for text in findings.lost.1.iter().chain(&findings.duplicated.1).chain(&findings.violations)
         {
-            say("FOUND", &style::paint(BAD, &style::clean(words)));
+            add_line("FOUND", &style::paint(BAD, &style::clean(text)));
         }
 
-        for words in &findings.unknown {
-            say("not found out", &style::clean(words));
+        for text in &findings.unknown {
+            add_line("not found out", &style::clean(text));
         }
 
-        for words in &report.follow_ups {
-            say("to do", words);
+        for text in &report.follow_ups {
+            add_line("to do", text);
         }
 
         out
@@ -275,12 +287,12 @@ impl Page for Shown {
 
     fn table(&self) -> Table {
         let mut table = Table::new(&["OBJECTIVE", "WANTED", "MEASURED", "MET"]);
-        for held in &self.0.findings.objectives {
-            let met = held.met.map_or("unknown", |met| if met { "yes" } else { "NO" });
+        for objective in &self.0.findings.objectives {
+            let met = objective.met.map_or("unknown", |met| if met { "yes" } else { "NO" });
             table.row([
-                held.name.clone(),
-                held.objective.clone(),
-                held.measured.clone(),
+                objective.name.clone(),
+                objective.objective.clone(),
+                objective.measured.clone(),
                 met.into(),
             ]);
         }
@@ -290,7 +302,7 @@ impl Page for Shown {
     }
 }
 
-/// Earlier runs.
+/// The list of earlier drill runs, each with the directory of its report.
 pub(super) struct Runs(pub Vec<(PathBuf, Report)>);
 
 impl Page for Runs {
@@ -349,7 +361,7 @@ impl Page for Runs {
     }
 }
 
-/// What a drill would do, and whether it may.
+/// The plan of a drill, and whether the guardrails allow it.
 #[derive(Serialize, JsonSchema)]
 pub(in crate::cli) struct PlanDocument<'a> {
     #[serde(flatten)]
@@ -357,7 +369,7 @@ pub(in crate::cli) struct PlanDocument<'a> {
     allowed: bool,
 }
 
-/// One drill that was run.
+/// The summary of one earlier drill run.
 #[derive(Serialize, JsonSchema)]
 pub(in crate::cli) struct RunLine<'a> {
     drill: &'a str,

@@ -1,7 +1,7 @@
-//! What an operator sees while a drill runs: what is done, and one line about how it is going.
+//! The live output of a running drill: a line for each action, and a status line about the cluster.
 //!
-//! **Invariant.** A drill goes on without its output: a closed terminal or pipe does not interrupt
-//! the undo.
+//! The drill never depends on this output. A closed terminal or pipe must not interrupt the undoing
+//! of faults, so write errors are ignored.
 
 use saltern_drill::conduct::Voice;
 use saltern_drill::note::{Note, Phase};
@@ -10,37 +10,45 @@ use std::fmt::Write as _;
 use std::io::Write as _;
 use std::time::Duration;
 
-/// Between two lines about how it is going, where they stay, in milliseconds.
+/// The interval between status lines when stderr is not a terminal and each line is appended, in
+/// milliseconds.
 const LINE_EVERY_MS: u64 = 5_000;
 
-/// Between two of them where one replaces the other, in milliseconds.
+/// The interval between updates of the status line on a terminal, in milliseconds.
 const FRESH_EVERY_MS: u64 = 250;
 
-/// How far back a rate looks, in milliseconds.
+/// The length of the window over which the write rate is computed, in milliseconds.
 const WINDOW_MS: u64 = 2_000;
 
 /// Prints a line on stderr, and ignores a failure.
 pub(super) fn say(line: &str) {
-    // `eprintln!` would panic where the reader has gone.
+    // `eprintln!` would panic if the reader has closed the pipe.
     let _ = writeln!(std::io::stderr(), "{line}");
 }
 
-/// Tells on stderr.
+/// A printer of a running drill's actions and status on stderr.
 pub(super) struct Narrator {
     spinner: indicatif::ProgressBar,
+    /// The time of the latest observation, in milliseconds since the drill began.
     now_ms: u64,
+    /// The time at which the status line was last shown, in milliseconds since the drill began.
     line_ms: u64,
     going: Going,
 }
 
-/// What the line is made of.
+/// The observations about the cluster from which a drill's status line is built.
 #[derive(Default)]
 struct Going {
     phase: Option<Phase>,
+    /// The recent test writes, each as its end time in milliseconds and whether it succeeded.
     writes: Vec<(u64, bool)>,
+    /// The end time of the latest successful write, in milliseconds.
     last_write: u64,
+    /// The term and name of the latest leader that a master with quorum reported.
     leader: Option<(u64, String)>,
+    /// The masters to which each minion is attached, by minion id.
     with: BTreeMap<String, BTreeSet<String>>,
+    /// The masters that currently do not respond.
     silent: BTreeSet<String>,
 }
 
@@ -51,13 +59,14 @@ impl Narrator {
         Self { spinner, now_ms: 0, line_ms: 0, going: Going::default() }
     }
 
-    /// Leaves the terminal as it should be.
+    /// Stops the spinner and removes the status line from the terminal.
     pub(super) fn hush(&mut self) {
         self.spinner.finish_and_clear();
     }
 
-    fn line(&self, at_ms: u64, words: &str) {
-        let line = format!("{:>7.1} s  {words}", at_ms as f64 / 1e3);
+    /// Prints `message` as a permanent line, prefixed with the time `at_ms` in seconds.
+    fn line(&self, at_ms: u64, message: &str) {
+        let line = format!("{:>7.1} s  {message}", at_ms as f64 / 1e3);
         if self.spinner.is_hidden() {
             say(&line);
         } else {
@@ -67,8 +76,8 @@ impl Narrator {
 }
 
 impl Voice for Narrator {
-    fn say(&mut self, at_ms: u64, words: &str) {
-        self.line(at_ms, words);
+    fn say(&mut self, at_ms: u64, message: &str) {
+        self.line(at_ms, message);
     }
 
     fn see(&mut self, note: &Note) {
@@ -76,23 +85,24 @@ impl Voice for Narrator {
             self.now_ms = self.now_ms.max(at_ms);
         }
 
-        let every = if self.spinner.is_hidden() { LINE_EVERY_MS } else { FRESH_EVERY_MS };
-        if self.now_ms < self.line_ms + every {
+        let interval_ms = if self.spinner.is_hidden() { LINE_EVERY_MS } else { FRESH_EVERY_MS };
+        if self.now_ms < self.line_ms + interval_ms {
             return;
         }
 
         self.line_ms = self.now_ms;
-        let words = self.going.words(self.now_ms);
+        let status_line = self.going.words(self.now_ms);
         if self.spinner.is_hidden() {
-            self.line(self.now_ms, &words);
+            self.line(self.now_ms, &status_line);
         } else {
-            self.spinner.set_message(format!("{:.1} s  {words}", self.now_ms as f64 / 1e3));
+            self.spinner.set_message(format!("{:.1} s  {status_line}", self.now_ms as f64 / 1e3));
         }
     }
 }
 
 impl Going {
-    /// Takes a note in; gives its time.
+    /// Updates the status with one observation of the drill. Returns the observation's time in
+    /// milliseconds, or `None` if the status line does not use this kind of note.
     fn see(&mut self, note: &Note) -> Option<u64> {
         if let Note::Phase { at_ms, phase } = note {
             self.phase = Some(*phase);
@@ -109,7 +119,9 @@ impl Going {
 
         if let Note::Status { at_ms, leader, term, quorum, by, .. } = note {
             self.silent.remove(by);
-            if let Some(leader) = leader.as_ref().filter(|_| *quorum)
+            // Only a master with quorum is trusted, and an older term never replaces a newer one.
+            if let Some(leader) = leader
+                && *quorum
                 && self.leader.as_ref().is_none_or(|(known, _)| known <= term)
             {
                 self.leader = Some((*term, leader.clone()));
@@ -135,39 +147,41 @@ impl Going {
         None
     }
 
+    /// Returns the status line for the time `now_ms`: the phase, the write rate, the leader, the
+    /// attached minions and the unresponsive masters. Also forgets writes older than [`WINDOW_MS`].
     fn words(&mut self, now_ms: u64) -> String {
         self.writes.retain(|(at, _)| at + WINDOW_MS >= now_ms);
-        let well = self.writes.iter().filter(|(_, well)| *well).count() as u64;
-        let failed = self.writes.len() as u64 - well;
+        let succeeded = self.writes.iter().filter(|(_, succeeded)| *succeeded).count() as u64;
+        let failed = self.writes.len() as u64 - succeeded;
         let phase = self.phase.map_or("begins", Phase::name);
-        let mut words = format!("{phase}: {} writes/s", well * 1_000 / WINDOW_MS);
+        let mut line = format!("{phase}: {} writes/s", succeeded * 1_000 / WINDOW_MS);
 
-        // Writing into a text cannot fail.
+        // Errors of `write!` are ignored, because writing to a `String` cannot fail.
         if failed > 0 {
-            let _ = write!(words, ", {failed} failed");
+            let _ = write!(line, ", {failed} failed");
         }
 
         let gap = now_ms.saturating_sub(self.last_write);
         if gap >= 1_000 {
-            let _ = write!(words, ", NO WRITE for {:.1} s", gap as f64 / 1e3);
+            let _ = write!(line, ", NO WRITE for {:.1} s", gap as f64 / 1e3);
         }
 
         match &self.leader {
-            Some((term, leader)) => words.push_str(&format!(" · leader {leader} (term {term})")),
-            None => words.push_str(" · no leader seen"),
+            Some((term, leader)) => line.push_str(&format!(" · leader {leader} (term {term})")),
+            None => line.push_str(" · no leader seen"),
         }
 
-        let with = self.with.values().filter(|masters| !masters.is_empty()).count();
-        let _ = write!(words, " · {with} of {} minions with a master", self.with.len());
+        let attached = self.with.values().filter(|masters| !masters.is_empty()).count();
+        let _ = write!(line, " · {attached} of {} minions with a master", self.with.len());
         if !self.silent.is_empty() {
             let _ = write!(
-                words,
+                line,
                 " · silent: {}",
                 self.silent.iter().cloned().collect::<Vec<_>>().join(", ")
             );
         }
 
-        words
+        line
     }
 }
 
@@ -178,14 +192,15 @@ mod tests {
 
     #[test]
     fn the_line_says_what_matters_in_an_outage() {
-        let mut going = Going::default();
-        going.see(&Note::Phase { at_ms: 0, phase: Phase::Injection });
+        let mut status = Going::default();
+        status.see(&Note::Phase { at_ms: 0, phase: Phase::Injection });
 
+        // Two writes succeed, then one fails.
         for (at_ms, end) in
             [(1_000, End::Done), (1_100, End::Done), (2_000, End::Refused("no quorum".into()))]
         {
             let master = "m1".to_owned();
-            going.see(&Note::Write {
+            status.see(&Note::Write {
                 master,
                 began_ms: at_ms,
                 ended_ms: at_ms,
@@ -195,30 +210,32 @@ mod tests {
             });
         }
 
-        going.see(&Note::Moved {
+        // Two minions attach. Then web-2 loses its master m2, which stops responding.
+        status.see(&Note::Moved {
             at_ms: 1,
             minion: "web-1".into(),
             master: "m1".into(),
             attached: true,
         });
 
-        going.see(&Note::Moved {
+        status.see(&Note::Moved {
             at_ms: 2,
             minion: "web-2".into(),
             master: "m2".into(),
             attached: true,
         });
 
-        going.see(&Note::Moved {
+        status.see(&Note::Moved {
             at_ms: 3,
             minion: "web-2".into(),
             master: "m2".into(),
             attached: false,
         });
 
-        going.see(&Note::Silent { at_ms: 3, master: "m2".into() });
+        status.see(&Note::Silent { at_ms: 3, master: "m2".into() });
+
         assert_eq!(
-            going.words(2_600),
+            status.words(2_600),
             "injection: 1 writes/s, 1 failed, NO WRITE for 1.5 s · no leader seen · 1 of 2 minions \
              with a master · silent: m2"
         );

@@ -1,4 +1,4 @@
-//! `saltern files`: push trees of files and pillar, and look at their revisions.
+//! `saltern files`: pushes file and pillar trees to the masters, and inspects their revisions.
 
 mod pages;
 mod push;
@@ -17,17 +17,17 @@ use saltern_wire::files::{Environment, TreeKind};
 use serde::de::DeserializeOwned;
 use std::time::Duration;
 
-/// A page of a list with fewer entries is the last one.
+/// The minimum number of entries in a full page of a listing. A shorter page is the last one.
 const FULL_PAGE_MIN: usize = 1_000;
 
-/// How long a master may be silent in the middle of a file.
+/// The longest wait for the next chunk of a file download.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 
-/// Verbs over files and pillar trees.
+/// The subcommands of `saltern files`, which work on file and pillar trees.
 #[derive(Debug, clap::Subcommand)]
 pub enum FilesCommand {
-    /// Make a directory a new revision on every master, in place of the directory that was pushed
-    /// before
+    /// Upload a directory as a new revision on every master, replacing the previously pushed
+    /// directory
     #[command(
         after_help = "Examples:\n  saltern files push ./salt\n  saltern files push ./pillar \
                             --pillar --env dev"
@@ -41,18 +41,18 @@ pub enum FilesCommand {
     List {
         /// Only this file or directory
         path: Option<String>,
-        /// The first digits of a revision [default: the current one]
+        /// A revision, or its first digits [default: the current one]
         #[arg(long, value_name = "REVISION")]
         at: Option<String>,
         #[command(flatten)]
         which: Which,
     },
-    /// Print a file as it is
+    /// Print a file's raw content
     #[command(after_help = "Example:\n  saltern files show top.sls")]
     Show {
-        /// Its path, as behind salt://
+        /// The file's path, as written after salt://
         path: String,
-        /// The first digits of a revision [default: the current one]
+        /// A revision, or its first digits [default: the current one]
         #[arg(long, value_name = "REVISION")]
         at: Option<String>,
         #[command(flatten)]
@@ -71,16 +71,20 @@ pub enum FilesCommand {
     /// Show the usable revisions, newest first
     #[command(after_help = "Example:\n  saltern files log --env dev")]
     Log(Which),
-    /// Have the master fetch its remotes and read its watched directories now
+    /// Make the master fetch its remotes and reread its watched directories now
     #[command(after_help = "Example:\n  saltern files update")]
     Update,
     /// Remove an environment, or one kind of its sources
-    #[command(after_help = "Example:\n  saltern files remove --env dev --source directory", mut_arg("environment", |env| env.default_value(None).required(true)))]
+    #[command(
+        after_help = "Example:\n  saltern files remove --env dev --source directory",
+        mut_arg("environment", |env| env.default_value(None).required(true))
+    )]
     Remove {
-        /// Only this kind; directories and remotes that a master still follows come back
+        /// Remove only this kind of source; directories and remotes that a master still follows
+        /// will come back
         #[arg(long, value_parser = source_kind())]
         source: Option<SourceKind>,
-        /// Do not ask
+        /// Do not ask for confirmation
         #[arg(long, short)]
         yes: bool,
         #[command(flatten)]
@@ -88,19 +92,19 @@ pub enum FilesCommand {
     },
 }
 
-/// Names an environment.
+/// Options that select an environment of the file tree or the pillar tree.
 #[derive(Debug, clap::Args)]
 pub struct Which {
     /// The environment
     #[arg(long = "env", alias = "saltenv", value_name = "NAME", default_value = "base")]
     environment: Environment,
-    /// The pillar tree instead of the files
+    /// Use the pillar tree instead of the file tree
     #[arg(long)]
     pillar: bool,
 }
 
 impl FilesCommand {
-    /// Whether `--watch` may repeat it.
+    /// Returns whether the subcommand only reads, so that `--watch` may repeat it.
     pub(super) fn is_read(&self) -> bool {
         !matches!(self, Self::Push(_) | Self::Update | Self::Remove { .. })
     }
@@ -111,7 +115,8 @@ impl Which {
         if self.pillar { TreeKind::Pillar } else { TreeKind::Files }
     }
 
-    /// As query parameters, with those of `more` that have a value.
+    /// Returns the query string that selects this tree and environment, plus those parameters in
+    /// `more` that have a value.
     fn query(&self, more: &[(&str, Option<String>)]) -> String {
         let mut parameters =
             vec![("tree", self.tree().as_str()), ("environment", self.environment.as_str())];
@@ -120,9 +125,13 @@ impl Which {
     }
 }
 
-/// Carries out a verb.
+/// Runs a `saltern files` subcommand. Returns the exit code 1 if `update` could not read a source,
+/// and otherwise 0.
+///
+/// Fails if a request fails, a directory cannot be pushed, the operator declines a removal, or
+/// output cannot be written.
 pub async fn run(command: FilesCommand, session: &mut Session) -> Result<u8, CliError> {
-    let bare = |path: String| path.strip_prefix("salt://").unwrap_or(&path).to_owned();
+    let strip_scheme = |path: String| path.strip_prefix("salt://").unwrap_or(&path).to_owned();
     match command {
         FilesCommand::Push(arguments) => {
             let pushed = push::run(arguments, session).await?;
@@ -138,11 +147,13 @@ pub async fn run(command: FilesCommand, session: &mut Session) -> Result<u8, Cli
             session.screen.show(&page)?;
         }
         FilesCommand::List { path, at, which } => {
-            let page = Listing(list(&which.query(&[("path", path.map(bare))]), at, session).await?);
+            let page = Listing(
+                list(&which.query(&[("path", path.map(strip_scheme))]), at, session).await?,
+            );
             session.screen.show(&page)?;
         }
         FilesCommand::Show { path, at, which } => {
-            show(&which.query(&[("path", Some(bare(path))), ("at", at)]), session).await?
+            show(&which.query(&[("path", Some(strip_scheme(path))), ("at", at)]), session).await?
         }
         FilesCommand::Diff { from, to, which } => {
             let to = pinned(&which.query(&[]), to, session).await?;
@@ -167,38 +178,46 @@ pub async fn run(command: FilesCommand, session: &mut Session) -> Result<u8, Cli
             let request =
                 RemoveSources { tree: which.tree(), environment: which.environment, source };
             if !yes {
-                let what = source
+                let description = source
                     .map_or("every source".into(), |kind| format!("the source {}", kind.as_str()));
                 session.confirm(&format!(
-                    "This removes {what} of {}/{}.",
+                    "This removes {description} of {}/{}.",
                     request.tree, request.environment
                 ))?;
             }
 
-            let answer = session.client.post("/v1/files/remove", &request).await?;
-            tell(&session.fresh(answer)?, session)?;
+            let response = session.client.post("/v1/files/remove", &request).await?;
+            tell(&session.fresh(response)?, session)?;
         }
     }
 
     Ok(0)
 }
 
-/// The environments of both trees.
+/// Fetches the environments of both the file tree and the pillar tree. Fails if the request fails.
 pub(crate) async fn environments(session: &mut Session) -> Result<Vec<EnvironmentView>, CliError> {
     read("environments", "", session).await
 }
 
-/// Has a master read its sources, prints what went wrong, and says whether all are current.
+/// Makes a master reread its file sources, and prints each problem as an error. Returns whether
+/// there were no problems.
+///
+/// Fails if a request fails or output cannot be written.
 pub(crate) async fn update(session: &mut Session) -> Result<bool, CliError> {
-    // This finds a master that answers.
+    // This request makes the client select a master that responds, which then gets the upload.
     environments(session).await?;
     let problems: Vec<String> =
         session.client.upload("/v1/files/update", tokio::io::empty()).await?.value;
-    problems.iter().try_for_each(|problem| session.screen.error(&clean(problem)))?;
+    for problem in &problems {
+        session.screen.error(&clean(problem))?;
+    }
     Ok(problems.is_empty())
 }
 
-/// Lists the files that `parameters` name in the revision `at`, or in the current one.
+/// Fetches the list of the files that the query string `parameters` selects, in the revision `at`
+/// or else in the current revision.
+///
+/// Fails if a request fails.
 pub(crate) async fn list(
     parameters: &str,
     at: Option<String>,
@@ -214,8 +233,10 @@ pub(crate) async fn list(
     .await
 }
 
-/// Returns `revision`, or else the current revision of the environment, so that all pages come from
-/// the same one.
+/// Returns `revision` if it is given, and otherwise fetches the current revision of the environment
+/// that the query string `parameters` selects.
+///
+/// Callers use the result for all pages of a listing, so that the pages come from one revision.
 async fn pinned(
     parameters: &str,
     revision: Option<String>,
@@ -228,9 +249,10 @@ async fn pinned(
     Ok(log.first().map(|current| current.commit.to_string()).unwrap_or_default())
 }
 
-/// Reads all pages of `/v1/files/WHAT`.
+/// Fetches all pages of `/v1/files/{resource}`. `path_of` returns an entry's path, and the last
+/// path of a page is the cursor for the next.
 async fn read_pages<T: DeserializeOwned>(
-    what: &str,
+    resource: &str,
     parameters: &str,
     path_of: fn(&T) -> &String,
     session: &mut Session,
@@ -238,7 +260,7 @@ async fn read_pages<T: DeserializeOwned>(
     let mut all: Vec<T> = Vec::new();
     loop {
         let after = query(&[("after", all.last().map_or("", |last| path_of(last).as_str()))]);
-        let page: Vec<T> = read(what, &format!("{parameters}&{after}"), session).await?;
+        let page: Vec<T> = read(resource, &format!("{parameters}&{after}"), session).await?;
         let is_last = page.len() < FULL_PAGE_MIN;
         all.extend(page);
         if is_last {
@@ -247,21 +269,23 @@ async fn read_pages<T: DeserializeOwned>(
     }
 }
 
-/// Reads `/v1/files/WHAT`.
+/// Fetches `/v1/files/{resource}` with the query string `parameters`. Fails if the request fails.
 pub(crate) async fn read<T: DeserializeOwned>(
-    what: &str,
+    resource: &str,
     parameters: &str,
     session: &mut Session,
 ) -> Result<T, CliError> {
-    let answer = session.client.get(&format!("/v1/files/{what}"), parameters).await?;
-    session.fresh(answer)
+    let response = session.client.get(&format!("/v1/files/{resource}"), parameters).await?;
+    session.fresh(response)
 }
 
+/// Streams the file that the query string `parameters` selects to standard output. Fails with
+/// `Busy` if the download breaks off or stalls.
 async fn show(parameters: &str, session: &mut Session) -> Result<(), CliError> {
     let mut reply = session.client.download(&format!("/v1/files/content?{parameters}")).await?;
     loop {
         match tokio::time::timeout(SILENCE_MAX, reply.chunk()).await {
-            Ok(Some(Ok(piece))) => session.screen.bytes(&piece)?,
+            Ok(Some(Ok(chunk))) => session.screen.bytes(&chunk)?,
             Ok(None) => return Ok(()),
             Ok(Some(Err(_))) | Err(_) => {
                 let failure = ApiError::new(
@@ -274,11 +298,15 @@ async fn show(parameters: &str, session: &mut Session) -> Result<(), CliError> {
     }
 }
 
+/// Prints the warnings and the result of a push or a removal.
 fn tell(pushed: &Pushed, session: &mut Session) -> Result<(), CliError> {
-    pushed.warnings.iter().try_for_each(|warning| session.screen.warn(&clean(warning)))?;
+    for warning in &pushed.warnings {
+        session.screen.warn(&clean(warning))?;
+    }
     Ok(session.screen.show(pushed)?)
 }
 
+/// Returns the clap parser for the value of `--source`.
 fn source_kind() -> impl TypedValueParser<Value = SourceKind> {
     let kinds = [SourceKind::Directory, SourceKind::Push, SourceKind::Roots, SourceKind::Remote];
     PossibleValuesParser::new(kinds.map(SourceKind::as_str))

@@ -1,4 +1,4 @@
-//! What `saltern files` prints.
+//! The output of the `saltern files` commands in each format.
 
 use crate::output::style::{BAD, HEAD, KEY, PLAIN, TEXT, clean, paint};
 use crate::output::table::Table;
@@ -7,9 +7,13 @@ use saltern_wire::Value;
 use saltern_wire::api::files::{EnvironmentView, FileChange, FileView, Pushed};
 use saltern_wire::environment::{FileRevision, Source};
 
+/// The output of `files environments`.
 pub(super) struct Environments(pub(super) Vec<EnvironmentView>);
+/// The output of `files list`.
 pub(super) struct Listing(pub(super) Vec<FileView>);
+/// The output of `files diff`.
 pub(super) struct Changes(pub(super) Vec<FileChange>);
+/// The output of `files log`.
 pub(super) struct Log(pub(super) Vec<FileRevision>);
 
 impl Page for Pushed {
@@ -57,12 +61,9 @@ impl Page for Environments {
                 current.commit.short()
             );
 
-            text.extend(
-                current
-                    .sources
-                    .iter()
-                    .map(|source| format!("    {}\n", clean(&source_line(source)))),
-            );
+            for source in &current.sources {
+                text += &format!("    {}\n", clean(&source_line(source)));
+            }
         }
 
         text
@@ -89,6 +90,8 @@ impl Page for Environments {
     }
 }
 
+/// Describes a source of files on one line: its kind, its name, and its commit and master if it has
+/// them.
 fn source_line(source: &Source) -> String {
     let commit =
         source.commit.map(|commit| format!(" at commit {}", commit.short())).unwrap_or_default();
@@ -138,17 +141,18 @@ impl Page for Changes {
         let mut text = String::new();
         for change in &self.0 {
             text += &format!("{}: {}\n", paint(HEAD, &clean(&change.path)), summary(change));
-            for line in change
+            let diff = change
                 .diff
                 .as_deref()
-                .unwrap_or("(not compared: binary, large, or one of very many)")
-                .lines()
-            {
-                let marked = [('+', TEXT), ('-', BAD), ('@', KEY)]
-                    .into_iter()
-                    .find(|(mark, _)| line.starts_with(*mark));
-                text +=
-                    &format!("{}\n", paint(marked.map_or(PLAIN, |(_, style)| style), &clean(line)));
+                .unwrap_or("(not compared: binary, large, or one of very many)");
+            for line in diff.lines() {
+                let style = match line.chars().next() {
+                    Some('+') => TEXT,
+                    Some('-') => BAD,
+                    Some('@') => KEY,
+                    _ => PLAIN,
+                };
+                text += &format!("{}\n", paint(style, &clean(line)));
             }
         }
 
@@ -164,6 +168,7 @@ impl Page for Changes {
     }
 }
 
+/// Describes a file's change as added, removed or changed, and mentions a change of its mode.
 fn summary(change: &FileChange) -> String {
     match (&change.old, &change.new) {
         (None, _) => "added".into(),

@@ -1,5 +1,7 @@
-//! `saltern files push`: hashes a directory here, and sends a master the objects that it lacks. It
-//! needs no git.
+//! `saltern files push`: uploads a local directory as a new revision.
+//!
+//! The command hashes the directory into git objects and offers their ids to a master. It then
+//! sends only the objects that the master lacks. The `git` program is not needed.
 
 use super::Which;
 use crate::cli::{CliError, Session};
@@ -14,18 +16,19 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tokio_util::io::SyncIoBridge;
 
-/// Ids in one offer: their JSON fits the body of a request.
+/// The maximum number of object ids in one offer, so that their JSON fits into a request body.
 const OFFERED_MAX: usize = 20_000;
 
+/// The size of the buffers between the thread that reads the objects and the upload, in bytes.
 const BUFFER_BYTES: usize = 256 * 1024;
 
-/// What is pushed, and where.
+/// The arguments of `saltern files push`.
 #[derive(Debug, clap::Args)]
 pub struct PushArguments {
     /// The directory; links that stay inside it are followed, and .git is left out
     #[arg(value_name = "DIR")]
     dir: PathBuf,
-    /// What changed, for `saltern files log` [default: the directory's path]
+    /// A description of the change, for `saltern files log` [default: the directory's path]
     #[arg(long, short, value_name = "TEXT")]
     message: Option<String>,
     /// A glob of paths to leave out, such as '*.swp'; repeatable
@@ -38,6 +41,7 @@ pub struct PushArguments {
     which: Which,
 }
 
+/// A hashed directory that is ready to be uploaded, with its destination and its log message.
 struct Push {
     dir: Directory,
     hashed: Hashed,
@@ -45,7 +49,11 @@ struct Push {
     subject: String,
 }
 
-/// Pushes, and goes on at the next master if one fails.
+/// Pushes a directory as a new revision and returns the master's result. After a transient failure,
+/// retries at each of the other masters.
+///
+/// Fails with `Input` if the directory is empty or unreadable or has a forbidden link, and with a
+/// client error if no master accepts the push.
 pub(super) async fn run(
     arguments: PushArguments,
     session: &mut Session,
@@ -64,17 +72,22 @@ pub(super) async fn run(
     let hashed = dir.hash(&scan, None).map_err(|error| unreadable(&dir, &error))?;
     let push = Arc::new(Push { dir, hashed, which, subject: saltern_wire::audit::words(&subject) });
 
-    // Every attempt names the same predecessor, so a late one cannot undo another operator's push.
+    // Every attempt names the same previous revision, so that a delayed attempt cannot undo another
+    // operator's push.
     let PushNeeds { missing, replaces } = push.offer(session).await?;
     let mut outcome = push.send(missing, replaces, session).await;
     for _ in 0..session.client.servers() {
-        let Some(error) = outcome.as_ref().err().filter(|error| may_pass(error)) else { break };
+        let Err(error) = &outcome else { break };
+        if !may_pass(error) {
+            break;
+        }
         let is_unknown = error.refusal() == Some(ApiErrorCode::Unknown);
         session.client.move_on();
         let Ok(needs) = push.offer(session).await else { break };
         let next = push.send(needs.missing, replaces, session).await;
 
-        // That this attempt wrote nothing says nothing of one that may have.
+        // If an earlier attempt may have been committed, a failed retry does not disprove that.
+        // Keep the unknown outcome then.
         if next.is_ok() || !is_unknown {
             outcome = next;
         }
@@ -84,6 +97,8 @@ pub(super) async fn run(
 }
 
 impl Push {
+    /// Offers the ids of all objects to a master. Returns the ids that the master lacks, and the
+    /// revision that the push would replace.
     async fn offer(&self, session: &mut Session) -> Result<PushNeeds, CliError> {
         let mut needs = PushNeeds { missing: Vec::new(), replaces: None };
         for ids in self.hashed.ids().chunks(OFFERED_MAX) {
@@ -104,6 +119,11 @@ impl Push {
         Ok(needs)
     }
 
+    /// Uploads the `missing` objects and requests a new revision that replaces the revision
+    /// `replaces`.
+    ///
+    /// Fails with `Input` if reading the directory was refused, and otherwise with the error of the
+    /// upload.
     async fn send(
         self: &Arc<Self>,
         missing: Vec<ObjectId>,
@@ -123,6 +143,8 @@ impl Push {
             "sending {kib} KiB to {}, and from there to a majority",
             session.client.server()
         ))?;
+
+        // A blocking thread reads the objects from disk and streams them into the request body.
         let (body, writer) = tokio::io::duplex(BUFFER_BYTES);
         let push = Arc::clone(self);
         let mut writer = BufWriter::with_capacity(BUFFER_BYTES, SyncIoBridge::new(writer));
@@ -131,20 +153,24 @@ impl Push {
             drop(writer);
             written
         });
-        let answer = session.client.upload(&format!("/v1/files/push?{parameters}"), body).await;
+        let response = session.client.upload(&format!("/v1/files/push?{parameters}"), body).await;
         session.screen.progress("")?;
 
-        match (answer, reading.await) {
+        // If both sides failed, the local error is the cause and explains more.
+        match (response, reading.await) {
             (Err(_), Ok(Err(error @ RepositoryError::Refused(_)))) => {
                 Err(unreadable(&self.dir, &error))
             }
-            (answer, _) => session.fresh(answer?),
+            (response, _) => session.fresh(response?),
         }
     }
 }
 
-/// Where the links in the directories `roots` may lead. `targets` are the values of
-/// `--link-target`, which have to exist.
+/// Builds the rules for following symbolic links in the directories `roots`. Links may lead into
+/// the roots or to `targets`, the values of `--link-target`.
+///
+/// Fails with `Input` if a target does not exist, or if a root is itself a link that leads
+/// somewhere else.
 pub(crate) fn links(roots: Vec<PathBuf>, targets: Vec<PathBuf>) -> Result<Links, CliError> {
     for path in &targets {
         std::fs::metadata(path)
@@ -157,29 +183,29 @@ pub(crate) fn links(roots: Vec<PathBuf>, targets: Vec<PathBuf>) -> Result<Links,
     Ok(Links { roots, targets, option: "--link-target" })
 }
 
-/// Refuses `root` if it is a link that does not lead to one of `targets`, or to something below the
-/// directory that holds it.
+/// Fails if `root` is a symbolic link that leads neither into one of `targets` nor below the
+/// directory that contains the link.
 ///
-/// In an unpacked archive or a CI artifact, the named directory itself may be a link that came with
-/// a commit. That link belongs to the user who pushes, and no checkout is around it, so nothing
-/// else tells it from a link that the user has made.
+/// In an unpacked archive or a CI artifact, the directory to push may itself be a link that an
+/// untrusted commit added. The user who pushes owns that link, and it is not inside a checkout.
+/// Only its destination distinguishes it from a link that the user made.
 fn refuse_link_to_elsewhere(root: &Path, targets: &[PathBuf]) -> Result<(), CliError> {
-    // Collecting the components drops a trailing slash, with which the link would be followed.
+    // Collecting the components drops a trailing slash, which would cause the link to be followed.
     let link: PathBuf = root.components().collect();
     if !link.is_symlink() {
         return Ok(());
     }
 
-    // The reader of the tree reports a dangling link.
+    // A dangling link is reported later, when the directory is scanned.
     let Ok(real) = link.canonicalize() else { return Ok(()) };
 
-    let holder = Path::new(".").join(&link).parent().and_then(|holder| holder.canonicalize().ok());
-    let stays_below = holder.is_some_and(|holder| real.starts_with(&holder) && real != holder);
-    let is_named = targets
+    let parent = Path::new(".").join(&link).parent().and_then(|parent| parent.canonicalize().ok());
+    let stays_below = parent.is_some_and(|parent| real.starts_with(&parent) && real != parent);
+    let is_allowed_target = targets
         .iter()
         .filter_map(|target| target.canonicalize().ok())
         .any(|target| real.starts_with(target));
-    if stays_below || is_named {
+    if stays_below || is_allowed_target {
         return Ok(());
     }
 
@@ -191,7 +217,8 @@ fn refuse_link_to_elsewhere(root: &Path, targets: &[PathBuf]) -> Result<(), CliE
     Err(CliError::Input { path: root.into(), cause })
 }
 
-/// Whether another master may do better.
+/// Returns whether `error` is a connection failure or a temporary refusal, so that the push may
+/// succeed at another master.
 fn may_pass(error: &CliError) -> bool {
     use ApiErrorCode::{Busy, Internal, NoQuorum, Unknown};
     matches!(error, CliError::Client(_))

@@ -1,4 +1,4 @@
-//! `saltern minion label`.
+//! `saltern minion label`: sets and removes the labels of a minion.
 
 use crate::cli::{CliError, Session};
 use crate::output::table::Table;
@@ -7,31 +7,34 @@ use saltern_client::segment;
 use saltern_wire::pillar::{LabelChange, Labels};
 use saltern_wire::{MinionId, Value};
 
-/// Reads `NAME=VALUE`.
-pub(in crate::cli) fn parse_label(word: &str) -> Result<(String, String), String> {
-    let (name, value) =
-        word.split_once('=').ok_or_else(|| format!("{word:?} is no label: write NAME=VALUE"))?;
+/// Splits `NAME=VALUE` into the name and the value. Fails if there is no `=`.
+pub(in crate::cli) fn parse_label(argument: &str) -> Result<(String, String), String> {
+    let (name, value) = argument
+        .split_once('=')
+        .ok_or_else(|| format!("{argument:?} is no label: write NAME=VALUE"))?;
     Ok((name.into(), value.into()))
 }
 
+/// Changes the labels of minion `id` and prints the resulting labels. Each argument is `NAME=VALUE`
+/// to set a label, or `NAME-` to remove one.
 pub(super) async fn run(
     id: MinionId,
-    words: &[String],
+    arguments: &[String],
     session: &mut Session,
 ) -> Result<u8, CliError> {
     let mut change = LabelChange::default();
-    for word in words {
-        match word.strip_suffix('-').filter(|name| !name.contains('=')) {
+    for argument in arguments {
+        match argument.strip_suffix('-').filter(|name| !name.contains('=')) {
             Some(name) => change.remove.push(name.into()),
-            None => change.set.extend([parse_label(word).map_err(CliError::Usage)?]),
+            None => change.set.extend([parse_label(argument).map_err(CliError::Usage)?]),
         }
     }
 
-    let answer = session
+    let response = session
         .client
         .post(&format!("/v1/minions/{}/labels", segment(id.as_str())), &change)
         .await?;
-    let labels = session.fresh(answer)?;
+    let labels = session.fresh(response)?;
     session.screen.show(&Labelled { id, labels })?;
     Ok(0)
 }

@@ -1,4 +1,4 @@
-//! `saltern minion list|show|label|move`.
+//! `saltern minion list|show|label|move`: inspects and manages the accepted minions.
 
 pub(super) mod label;
 pub(super) mod moving;
@@ -13,10 +13,10 @@ use saltern_wire::key::CLONED;
 use saltern_wire::time::latency;
 use saltern_wire::{Map, MinionId, Value};
 
-/// Verbs over accepted minions.
+/// The subcommands of `saltern minion`.
 #[derive(Debug, clap::Subcommand)]
 pub enum MinionCommand {
-    /// List accepted minions by presence
+    /// List the accepted minions, grouped by whether they are connected
     #[command(after_help = "Example:\n  saltern minion list --state disconnected -o table")]
     List {
         /// Only minions in this state
@@ -26,46 +26,46 @@ pub enum MinionCommand {
     /// Show one minion with its grains
     #[command(after_help = "Example:\n  saltern minion show web-a")]
     Show {
-        /// Which
+        /// The id of the minion
         id: MinionId,
     },
-    /// Set facts that a minion cannot invent; targets, top files and templates read them as the
+    /// Set labels, which a minion cannot forge; targets, top files and templates read them as the
     /// grain `labels`
     #[command(
         after_help = "Example:\n  saltern minion label web-a role=web canary-\n  saltern run \
                             -G labels:role:web test.ping"
     )]
     Label {
-        /// Which
+        /// The id of the minion
         id: MinionId,
         /// NAME=VALUE sets a label, NAME- removes one
         #[arg(required = true, value_name = "LABEL")]
         labels: Vec<String>,
     },
-    /// Let minions work through another master; they reach it before they leave the one they have
+    /// Move minions to another master; each connects to the new master before it leaves the old one
     #[command(
         after_help = "Example:\n  saltern minion move 'web-*' --to m2\n  saltern minion move \
                             web-a web-b"
     )]
     Move {
-        /// Which: ids or globs
+        /// The minions to move: ids or globs
         #[arg(required = true, value_name = "MINION")]
         minions: Vec<String>,
-        /// To which master: a name or number; without it each minion chooses the best one other
-        /// than its own
+        /// The name or number of the new master [default: each minion chooses the best other
+        /// master]
         #[arg(long, value_name = "MASTER")]
         to: Option<String>,
     },
 }
 
-/// Presence, in the API's words.
+/// The connection state of a minion, as a command-line value. It mirrors the API's `Presence`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum State {
-    /// Has a session
+    /// The minion has a session with a master
     Connected,
-    /// Has none
+    /// The minion has no session with any master
     Disconnected,
-    /// Some master does not answer
+    /// The state is unknown, because a master does not respond
     Unknown,
 }
 
@@ -95,12 +95,14 @@ impl State {
     }
 }
 
-/// Carries out a verb.
+/// Runs a `saltern minion` subcommand and returns its exit code.
+///
+/// Fails if the arguments are invalid, a request fails, or output cannot be written.
 pub async fn run(command: MinionCommand, session: &mut Session) -> Result<u8, CliError> {
     match command {
         MinionCommand::List { state } => {
-            let answer = session.client.get("/v1/minions", "").await?;
-            let list: MinionList = session.fresh(answer)?;
+            let response = session.client.get("/v1/minions", "").await?;
+            let list: MinionList = session.fresh(response)?;
             let coverage = coverage(&list);
             let mut shown = list;
             shown
@@ -109,9 +111,9 @@ pub async fn run(command: MinionCommand, session: &mut Session) -> Result<u8, Cl
             session.screen.show(&Listed { list: shown, coverage })?;
         }
         MinionCommand::Show { id } => {
-            let answer =
+            let response =
                 session.client.get(&format!("/v1/minions/{}", segment(id.as_str())), "").await?;
-            let minion: MinionView = session.fresh(answer)?;
+            let minion: MinionView = session.fresh(response)?;
             session.screen.show(&Shown(minion))?;
         }
         MinionCommand::Label { id, labels } => return label::run(id, &labels, session).await,
@@ -121,6 +123,7 @@ pub async fn run(command: MinionCommand, session: &mut Session) -> Result<u8, Cl
     Ok(0)
 }
 
+/// Returns a summary of how many minions are connected and how many masters responded, such as
 /// `connected 9,812 of 10,000 (5/5 masters)`.
 fn coverage(list: &MinionList) -> String {
     let connected =
@@ -130,7 +133,7 @@ fn coverage(list: &MinionList) -> String {
     format!("connected {connected} of {all} ({}/{} masters)", list.masters_heard, list.masters_all)
 }
 
-/// A number with its digits in groups of three.
+/// Formats a number with commas between groups of three digits.
 fn thousands(number: usize) -> String {
     let digits = number.to_string();
     let mut out = String::new();
@@ -143,8 +146,8 @@ fn thousands(number: usize) -> String {
     out
 }
 
-/// What is known of a minion, on one line: where and since when, how far that is, its version, its
-/// last job.
+/// Describes a minion on one line: any problems, its master and since when, its round-trip time,
+/// its version and its last job.
 fn about(minion: &MinionView) -> String {
     let connected = minion.presence == Presence::Connected;
     let master = minion
@@ -175,7 +178,7 @@ fn round_trip(micros: u64) -> String {
     latency(micros, decimals)
 }
 
-/// Minions by presence.
+/// The output of `minion list`: the minions, and a summary line with their counts.
 struct Listed {
     list: MinionList,
     coverage: String,
@@ -234,11 +237,12 @@ impl Page for Listed {
     }
 }
 
-/// One minion.
+/// The output of `minion show`.
 struct Shown(MinionView);
 
 impl Shown {
-    /// What people are shown: no id, which is the heading, and dates instead of microseconds.
+    /// Returns the minion's fields for human-readable output. The id is omitted because it is the
+    /// heading, and times are formatted instead of given in microseconds.
     fn facts(&self) -> Map {
         let Value::Object(mut map) = document(&self.0) else { return Map::new() };
         map.shift_remove("id");
@@ -325,14 +329,14 @@ mod tests {
             (2.into(), 3.into())
         );
 
-        // A master of an older build does not say.
-        let told = page.document();
-        let mut older = told.as_object().expect("a mapping").clone();
+        // A master of an older version omits the coverage, and its response must still parse.
+        let current = page.document();
+        let mut older = current.as_object().expect("a mapping").clone();
         older.shift_remove("masters_heard");
-        let read: MinionView = serde_json::from_value(older.into()).expect("readable");
-        assert_eq!(read.coverage, None);
+        let parsed: MinionView = serde_json::from_value(older.into()).expect("readable");
+        assert_eq!(parsed.coverage, None);
         assert_eq!(
-            serde_json::from_value::<MinionView>(told).expect("readable").coverage,
+            serde_json::from_value::<MinionView>(current).expect("readable").coverage,
             coverage
         );
     }
@@ -363,8 +367,8 @@ mod tests {
             "was at m1, version 0.1.0"
         );
 
-        let said = [90, 1_250, 9_999, 10_000, 123_456].map(round_trip);
-        assert_eq!(said, ["0.09 ms", "1.2 ms", "9.9 ms", "10 ms", "123 ms"]);
+        let formatted = [90, 1_250, 9_999, 10_000, 123_456].map(round_trip);
+        assert_eq!(formatted, ["0.09 ms", "1.2 ms", "9.9 ms", "10 ms", "123 ms"]);
         assert_eq!(
             [0, 999, 1_000, 9_812, 1_234_567].map(thousands),
             ["0", "999", "1,000", "9,812", "1,234,567"]

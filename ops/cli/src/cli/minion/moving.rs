@@ -1,8 +1,8 @@
-//! `saltern minion move MINION… [--to MASTER]`: to another master, without a gap in service.
+//! `saltern minion move MINION… [--to MASTER]`: moves minions to another master without
+//! interrupting their service.
 //!
-//! ```text
-//!   the list ─▶ who is meant, and where ─▶ a page of them is asked ─▶ looked at until they are there, or the time is over ─▶ next page
-//! ```
+//! The command selects the minions from the minion list and handles them in chunks. For each chunk
+//! it requests the move, then polls until all minions have arrived or the time is up.
 
 use super::{CliError, Session};
 use crate::cli::lookup;
@@ -20,71 +20,81 @@ use serde::Serialize;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Pause between two looks at those who are on their way.
+/// The interval between two polls of the minions that are still moving.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 
-/// How long minions are looked after: as long as a move may take, and until the masters have told
-/// each other.
+/// The total time for which moving minions are polled. It covers the longest move, plus the time
+/// for the masters to inform each other.
 const LOOK_FOR: Duration = Duration::from_millis(MOVE_WITHIN_MS + 2_000);
 
-/// Moves those whom one of `wanted` names, ids or globs.
+/// Moves the minions that match `patterns` (ids or globs) to the master `to`, or each to a master
+/// of its own choice, and prints a report.
+///
+/// Returns the exit code 1 if a minion could not be moved, `EXIT_MISSING` if a given id is not an
+/// accepted minion, and otherwise 0.
 pub(super) async fn run(
-    wanted: &[String],
+    patterns: &[String],
     to: Option<String>,
     session: &mut Session,
 ) -> Result<u8, CliError> {
-    let answer = session.client.get("/v1/minions", "").await?;
-    let list: MinionList = session.fresh(answer)?;
-    let ids: Vec<&str> =
-        wanted.iter().map(String::as_str).filter(|word| MinionId::new(*word).is_ok()).collect();
+    let response = session.client.get("/v1/minions", "").await?;
+    let list: MinionList = session.fresh(response)?;
+    let ids: Vec<&str> = patterns
+        .iter()
+        .map(String::as_str)
+        .filter(|pattern| MinionId::new(*pattern).is_ok())
+        .collect();
     let named = Target { kind: TargetKind::List, expression: ids.join(",") };
 
-    // With globs only, the list is empty, and an empty target is an error.
+    // Set aside the ids of unknown minions, to be reported at the end. If there are only globs,
+    // skip the lookup, because an empty list target is an error.
     let unmatched =
         if ids.is_empty() { Vec::new() } else { lookup::unmatched(&named, session).await? };
-    let mut known = wanted.to_vec();
-    known.retain(|word| !unmatched.iter().any(|missing| missing.minion.as_str() == word));
+    let mut known = patterns.to_vec();
+    known.retain(|pattern| !unmatched.iter().any(|missing| missing.minion.as_str() == pattern));
 
-    let chosen = choose(&list.minions, if known.is_empty() { wanted } else { &known })?;
-    let mut came = MoveReport::default();
-    for page in chosen.chunks(MOVES_MAX) {
-        let from: BTreeMap<MinionId, String> = page
+    let chosen = choose(&list.minions, if known.is_empty() { patterns } else { &known })?;
+    let mut report = MoveReport::default();
+    for chunk in chosen.chunks(MOVES_MAX) {
+        let from: BTreeMap<MinionId, String> = chunk
             .iter()
             .map(|view| (view.id.clone(), view.master.clone().unwrap_or_default()))
             .collect();
         let request = MoveRequest { minions: from.clone(), to: to.clone(), ask: true };
 
-        let asked = session.client.post("/v1/moves", &request).await?;
-        let mut pending = came.take(session.fresh(asked)?, &from);
-        let mut looks = LOOK_FOR.as_millis() / LOOK_EVERY.as_millis();
-        while !pending.is_empty() && looks > 0 {
-            looks -= 1;
+        // Request the moves, then poll the minions that have not arrived yet.
+        let started = session.client.post("/v1/moves", &request).await?;
+        let mut pending = report.take(session.fresh(started)?, &from);
+        let mut polls_left = LOOK_FOR.as_millis() / LOOK_EVERY.as_millis();
+        while !pending.is_empty() && polls_left > 0 {
+            polls_left -= 1;
             tokio::time::sleep(LOOK_EVERY).await;
             let minions =
                 pending.iter().filter_map(|id| Some((id.clone(), from.get(id)?.clone()))).collect();
             let request = MoveRequest { minions, to: to.clone(), ask: false };
-            let looked = session.client.post("/v1/moves", &request).await?;
-            pending = came.take(session.fresh(looked)?, &from);
+            let polled = session.client.post("/v1/moves", &request).await?;
+            pending = report.take(session.fresh(polled)?, &from);
         }
 
-        came.stayed.extend(pending.into_iter().map(|minion| late(minion, &from)));
+        report.stayed.extend(pending.into_iter().map(|minion| late(minion, &from)));
     }
 
-    session.screen.show(&came)?;
+    session.screen.show(&report)?;
     let code = lookup::report_unmatched(&unmatched, session)?;
-    Ok(if came.stayed.is_empty() { code } else { 1 })
+    Ok(if report.stayed.is_empty() { code } else { 1 })
 }
 
-/// The minions that are meant. Each of `wanted` has to name one, before any minion is asked.
+/// Returns the minions that match any of `patterns`. Fails with `NoMatch` if some pattern matches
+/// no minion, so that a typo moves nothing.
 fn choose<'a>(
     minions: &'a [MinionView],
-    wanted: &[String],
+    patterns: &[String],
 ) -> Result<Vec<&'a MinionView>, CliError> {
-    let globs: Vec<Glob> = wanted.iter().map(|wanted| Glob::new(wanted)).collect();
-    for (glob, wanted) in globs.iter().zip(wanted) {
+    let globs: Vec<Glob> = patterns.iter().map(|pattern| Glob::new(pattern)).collect();
+    for (glob, pattern) in globs.iter().zip(patterns) {
         if !minions.iter().any(|view| glob.matches(view.id.as_str())) {
             let message = format!(
-                "no accepted minion matches {wanted:?}, so none was moved: \
+                "no accepted minion matches {pattern:?}, so none was moved: \
                  see `saltern minion list`"
             );
             let failure = ApiError::new(ApiErrorCode::NoMatch, message);
@@ -98,7 +108,8 @@ fn choose<'a>(
         .collect())
 }
 
-/// What becomes of a minion that was asked and is still where it was.
+/// Returns the report entry for a minion that was told to move but did not arrive in time. `from`
+/// maps each minion to its original master.
 fn late(minion: MinionId, from: &BTreeMap<MinionId, String>) -> Stayed {
     let master = from.get(&minion).map_or("its master", String::as_str);
     let seconds = MOVE_WITHIN_MS / 1_000;
@@ -109,14 +120,14 @@ fn late(minion: MinionId, from: &BTreeMap<MinionId, String>) -> Stayed {
     Stayed { minion, reason }
 }
 
-/// How it went.
+/// The result of moving minions to another master.
 #[derive(Debug, Default, Serialize, JsonSchema)]
 pub(in crate::cli) struct MoveReport {
-    /// Who works through another master now: from which to which.
+    /// The minions that moved, each with its old and its new master.
     moved: BTreeMap<MinionId, Move>,
-    /// Who was there before.
+    /// The minions that were already on the requested master.
     unchanged: Vec<MinionId>,
-    /// Who was not moved.
+    /// The minions that could not be moved, each with the reason.
     stayed: Vec<Stayed>,
 }
 
@@ -127,21 +138,26 @@ struct Move {
 }
 
 impl MoveReport {
-    /// Takes in what a master says of minions that are to leave `from`. Gives who is on the way.
-    fn take(&mut self, answer: MoveAnswer, from: &BTreeMap<MinionId, String>) -> Vec<MinionId> {
-        for (minion, to) in answer.moved {
+    /// Adds a master's response about moving minions to the report. `from` maps each minion to its
+    /// original master. Returns the minions that are still moving.
+    fn take(&mut self, response: MoveAnswer, from: &BTreeMap<MinionId, String>) -> Vec<MinionId> {
+        for (minion, to) in response.moved {
             match from.get(&minion).filter(|from| !from.is_empty()) {
                 Some(from) if *from == to => self.unchanged.push(minion),
-                Some(from) => drop(self.moved.insert(minion, Move { from: from.clone(), to })),
-                None => drop(self.moved.insert(minion, Move { from: "-".into(), to })),
+                Some(from) => {
+                    self.moved.insert(minion, Move { from: from.clone(), to });
+                }
+                None => {
+                    self.moved.insert(minion, Move { from: "-".into(), to });
+                }
             }
         }
 
-        self.stayed.extend(answer.stayed);
-        answer.asked
+        self.stayed.extend(response.stayed);
+        response.asked
     }
 
-    /// `moved 3 of 5 minions, 1 was there already, 1 stayed`.
+    /// Returns a summary such as `moved 3 of 5 minions, 1 was there already, 1 stayed`.
     fn summary(&self) -> String {
         let moved = self.moved.len();
         let there = self.unchanged.len();
@@ -164,10 +180,13 @@ impl Page for MoveReport {
     }
 
     fn nested(&self) -> String {
-        let mut ways: BTreeMap<&Move, usize> = BTreeMap::new();
-        self.moved.values().for_each(|way| *ways.entry(way).or_default() += 1);
+        let mut counts_by_route: BTreeMap<&Move, usize> = BTreeMap::new();
+        for route in self.moved.values() {
+            *counts_by_route.entry(route).or_default() += 1;
+        }
+
         let mut out = self.summary() + "\n";
-        for (Move { from, to }, count) in ways {
+        for (Move { from, to }, count) in counts_by_route {
             out += &format!("    {from} -> {to}: {count}\n");
         }
 
@@ -230,7 +249,7 @@ mod tests {
     fn ids_and_globs_choose_and_one_without_a_match_moves_no_minion() {
         let minions = ["db-1", "web-1", "web-2"].map(view);
         let chosen = |wanted: &[&str]| {
-            let wanted: Vec<String> = wanted.iter().map(|one| (*one).to_owned()).collect();
+            let wanted: Vec<String> = wanted.iter().map(|pattern| (*pattern).to_owned()).collect();
             choose(&minions, &wanted)
                 .map(|chosen| chosen.iter().map(|view| view.id.to_string()).collect::<Vec<_>>())
         };
@@ -238,45 +257,51 @@ mod tests {
 
         let error = chosen(&["web-*", "mail-*"]).expect_err("no mail server");
         assert_eq!(error.exit_code(), super::super::super::EXIT_NO_MATCH);
-        let said = error.to_string();
+        let message = error.to_string();
         assert!(
-            said.contains("\"mail-*\"")
-                && said.contains("none was moved")
-                && said.contains("minion list"),
-            "{said}"
+            message.contains("\"mail-*\"")
+                && message.contains("none was moved")
+                && message.contains("minion list"),
+            "{message}"
         );
     }
 
     #[test]
     fn it_says_how_many_moved_and_why_others_did_not() {
+        // Of five minions on m1, a moves at once, c stays on m1, and d is not connected.
         let from: BTreeMap<MinionId, String> =
             ["a", "b", "c", "d", "e"].map(|name| (id(name), "m1".to_owned())).into();
-        let mut came = MoveReport::default();
+        let mut report = MoveReport::default();
         let stayed = vec![Stayed { minion: id("d"), reason: "it is not connected".into() }];
         let moved = [(id("a"), "m2".to_owned()), (id("c"), "m1".to_owned())].into();
-        let pending = came.take(MoveAnswer { moved, asked: vec![id("b"), id("e")], stayed }, &from);
+        let pending =
+            report.take(MoveAnswer { moved, asked: vec![id("b"), id("e")], stayed }, &from);
         assert_eq!(pending, [id("b"), id("e")]);
 
+        // At the next poll b has arrived. Then e runs out of time.
         let moved = [(id("b"), "m2".to_owned())].into();
         let pending =
-            came.take(MoveAnswer { moved, asked: vec![id("e")], stayed: Vec::new() }, &from);
-        came.stayed.extend(pending.into_iter().map(|minion| late(minion, &from)));
-        let said = style::plain(&text(&came, Format::Nested));
+            report.take(MoveAnswer { moved, asked: vec![id("e")], stayed: Vec::new() }, &from);
+        report.stayed.extend(pending.into_iter().map(|minion| late(minion, &from)));
+        let output = style::plain(&text(&report, Format::Nested));
         assert!(
-            said.starts_with(
+            output.starts_with(
                 "moved 2 of 5 minions, 1 was there already, 2 stayed\n    m1 -> m2: 2\n"
             ),
-            "{said}"
+            "{output}"
         );
 
-        assert!(said.contains("    d: it is not connected\n"), "{said}");
+        assert!(output.contains("    d: it is not connected\n"), "{output}");
         assert!(
-            said.contains(
+            output.contains(
                 "    e: it reached no other master within 10 s and works through m1 as before"
             ),
-            "{said}"
+            "{output}"
         );
 
-        assert_eq!(came.document()["moved"]["a"], serde_json::json!({ "from": "m1", "to": "m2" }));
+        assert_eq!(
+            report.document()["moved"]["a"],
+            serde_json::json!({ "from": "m1", "to": "m2" })
+        );
     }
 }

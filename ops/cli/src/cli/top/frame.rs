@@ -1,4 +1,5 @@
-//! What stands on the screen: pure. Lines are cut to the width, and as many as fit the height.
+//! Lays out the screen of `saltern top`, without any I/O. Lines are truncated to the terminal's
+//! width, and their number is fitted to its height.
 
 use crate::output::style::{self, BAD, HEAD, KEY, TEXT, WARN};
 use saltern_wire::LogicalTime;
@@ -6,51 +7,53 @@ use saltern_wire::api::{ClusterStatus, JobSummary, MemberStatus};
 use saltern_wire::time::{human, latency};
 use std::time::Duration;
 
-/// The window of the rate of jobs, in microseconds of the truth's time.
+/// The window over which the job rate is computed, in microseconds of cluster time.
 const RATE_WINDOW_US: u64 = 10_000_000;
 
-/// Everything that is shown.
+/// The cluster data that one screen of `saltern top` shows.
 #[derive(Debug, Clone)]
 pub struct Sight {
-    /// The cluster.
+    /// The cluster status.
     pub status: ClusterStatus,
-    /// Who answered.
+    /// The name of the master that responded.
     pub master: String,
-    /// How old its answer is.
+    /// The age of the response in milliseconds, if the master has no quorum.
     pub stale_ms: Option<u64>,
-    /// The truth's time.
+    /// The cluster time of the response.
     pub as_of: LogicalTime,
-    /// How fast jobs come.
+    /// The rate at which jobs are submitted.
     pub rate: Rate,
-    /// Jobs that a minion owes an answer for.
+    /// The jobs that still wait for a return from some minion.
     pub active: Vec<JobSummary>,
 }
 
-/// Jobs a second.
+/// The rate of job submissions, as a number of jobs in a window of time.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Rate {
-    /// Jobs that were opened in the window.
+    /// The number of jobs that were opened in the window.
     pub jobs: usize,
-    /// The window, in seconds: shorter where the list did not reach back far enough.
+    /// The length of the window in seconds. It is shortened if the job list does not reach back far
+    /// enough.
     pub seconds: f64,
 }
 
 impl Rate {
-    /// Counts the newest jobs, newest first, back from `now`.
+    /// Computes the rate of the jobs that were opened in the ten seconds before `now`. `newest`
+    /// must be sorted newest first.
     #[expect(clippy::cast_precision_loss, reason = "a window of seconds has few digits")]
     pub fn of(newest: &[JobSummary], now: LogicalTime) -> Self {
         let now = now.unix_micros();
         let from = now.saturating_sub(RATE_WINDOW_US);
         let jobs = newest.iter().take_while(|job| job.opened.unix_micros() >= from).count();
 
-        // Every listed job lies inside: the list was too short for the whole window.
-        let oldest = newest
-            .last()
-            .map(|job| job.opened.unix_micros())
-            .filter(|_| jobs == newest.len() && jobs > 1);
-        let window = oldest.map_or(RATE_WINDOW_US, |oldest| {
-            now.saturating_sub(oldest).clamp(1_000, RATE_WINDOW_US)
-        });
+        // If all listed jobs are inside the window, the list may be incomplete. Shorten the window
+        // to the span that the list covers.
+        let window = match newest.last() {
+            Some(oldest) if jobs == newest.len() && jobs > 1 => {
+                now.saturating_sub(oldest.opened.unix_micros()).clamp(1_000, RATE_WINDOW_US)
+            }
+            _ => RATE_WINDOW_US,
+        };
         Self { jobs, seconds: window as f64 / 1e6 }
     }
 
@@ -60,7 +63,7 @@ impl Rate {
     }
 }
 
-/// One line with its colours, and its width without them.
+/// One screen line with its colour codes, and its visible width in characters.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Line {
     text: String,
@@ -68,7 +71,7 @@ pub struct Line {
 }
 
 impl Line {
-    /// Adds text in a colour.
+    /// Appends `text` in the given style.
     fn add(mut self, style: anstyle::Style, text: &str) -> Self {
         let text = style::clean(text);
         self.width += text.chars().count();
@@ -80,33 +83,41 @@ impl Line {
         self.add(style::PLAIN, text)
     }
 
-    /// The line, cut to `width`.
+    /// Returns the line's text, truncated with an ellipsis if it is wider than `width`.
     fn cut(self, width: usize) -> String {
         if self.width <= width {
             return self.text;
         }
-        // Colours are given up where a line is too long: what is left must still end them.
+        // Drop all colours from a truncated line, because the cut could remove the code that resets
+        // them.
         let kept: String = style::plain(&self.text).chars().take(width.saturating_sub(1)).collect();
         kept + "…"
     }
 }
 
-/// The whole screen. `scrolled` is kept within the list of jobs.
+/// Returns the lines of the whole screen: the header, the masters, the active jobs and the key
+/// help.
+///
+/// `fetch_error` is the error of the latest refresh if it failed, and `age` is the time since
+/// `view` was fetched. `scrolled` is the number of jobs scrolled past, which this function clamps
+/// to the end of the list.
 pub fn frame(
-    sight: &Sight,
-    trouble: Option<&str>,
+    view: &Sight,
+    fetch_error: Option<&str>,
     age: Duration,
     (width, height): (usize, usize),
     scrolled: &mut usize,
 ) -> Vec<String> {
-    let mut lines = head(sight, trouble, age);
+    let mut lines = head(view, fetch_error, age);
     lines.push(Line::default());
-    lines.extend(masters(&sight.status));
+    lines.extend(masters(&view.status));
     lines.push(Line::default());
+
+    // The jobs get the rows that remain, apart from their heading and the key help.
     let columns = Columns::of(width);
-    let mut jobs = jobs(sight, columns);
-    let room = height.saturating_sub(lines.len() + 2);
-    *scrolled = (*scrolled).min(jobs.len().saturating_sub(room));
+    let mut jobs = jobs(view, columns);
+    let job_rows = height.saturating_sub(lines.len() + 2);
+    *scrolled = (*scrolled).min(jobs.len().saturating_sub(job_rows));
     let Columns { user, function } = columns;
     let heading = format!(
         "{:20}  {:>7}  {:>9}  {:user$}  {:function$}  {}",
@@ -117,8 +128,10 @@ pub fn frame(
         lines.push(Line::default().plain("no minion owes an answer"));
     }
 
-    let shown = jobs.drain(..).skip(*scrolled).take(room);
+    let shown = jobs.drain(..).skip(*scrolled).take(job_rows);
     lines.extend(shown);
+
+    // Cut or pad to the screen's height, so that the key help is on the last row.
     lines.truncate(height.saturating_sub(1));
     lines.resize(height.saturating_sub(1), Line::default());
 
@@ -135,30 +148,33 @@ pub fn frame(
     lines.into_iter().map(|line| line.cut(width)).collect()
 }
 
-fn head(sight: &Sight, trouble: Option<&str>, age: Duration) -> Vec<Line> {
-    let Sight { status, master, stale_ms, rate, active, .. } = sight;
+/// Returns the header lines: time, quorum, leader, and counts of minions and jobs. Adds a warning
+/// if the data is stale, and `fetch_error` with the data's `age` if the last refresh failed.
+fn head(view: &Sight, fetch_error: Option<&str>, age: Duration) -> Vec<Line> {
+    let Sight { status, master, stale_ms, rate, active, .. } = view;
     let (quorum, color) = if status.quorum { ("yes", TEXT) } else { ("NO", BAD) };
-    let tolerance = if status.failure_tolerance > 0 { TEXT } else { BAD };
+    let tolerance_color = if status.failure_tolerance > 0 { TEXT } else { BAD };
     let first = Line::default()
         .add(HEAD, "saltern top")
-        .plain(&format!("  {}  as seen by {master}", sight.as_of));
+        .plain(&format!("  {}  as seen by {master}", view.as_of));
 
     let second = Line::default()
         .plain("quorum ")
         .add(color, quorum)
         .plain("  failure tolerance ")
-        .add(tolerance, &status.failure_tolerance.to_string())
+        .add(tolerance_color, &status.failure_tolerance.to_string())
         .plain(&format!(
             "  leader {}  term {}",
             status.leader.as_deref().unwrap_or("none"),
             status.term
         ));
 
-    // All of them is what is expected, and the line is short.
-    let heard = status.coverage.filter(|coverage| !coverage.is_whole());
-    let heard = heard.map(|coverage| format!(" ({coverage})")).unwrap_or_default();
+    // To keep the line short, mention how many masters responded only if some did not.
+    let partial_coverage = status.coverage.filter(|coverage| !coverage.is_whole());
+    let partial_coverage =
+        partial_coverage.map(|coverage| format!(" ({coverage})")).unwrap_or_default();
     let third = Line::default().plain(&format!(
-        "minions {} of {} connected{heard}   jobs/s {:.1}   open jobs {}   listed {}",
+        "minions {} of {} connected{partial_coverage}   jobs/s {:.1}   open jobs {}   listed {}",
         status.minions_connected,
         status.minions_accepted,
         rate.per_second(),
@@ -173,32 +189,36 @@ fn head(sight: &Sight, trouble: Option<&str>, age: Duration) -> Vec<Line> {
         );
     }
 
-    if let Some(trouble) = trouble {
+    if let Some(fetch_error) = fetch_error {
         lines.push(
             Line::default()
-                .add(BAD, &format!("{trouble} (this picture is {} s old)", age.as_secs())),
+                .add(BAD, &format!("{fetch_error} (this picture is {} s old)", age.as_secs())),
         );
     }
 
     lines
 }
 
+/// Returns the table of masters: a heading and one line for each master.
 fn masters(status: &ClusterStatus) -> Vec<Line> {
-    let name = status.members.iter().map(|member| member.name.len()).max().unwrap_or(0).max(6);
-    let region = status.members.iter().map(|member| member.region.len()).max().unwrap_or(0).max(6);
+    let name_width =
+        status.members.iter().map(|member| member.name.len()).max().unwrap_or(0).max(6);
+    let region_width =
+        status.members.iter().map(|member| member.region.len()).max().unwrap_or(0).max(6);
     let heading = format!(
-        "{:name$}  {:10}  {:region$}  {:>8}  {:>8}  {:>9}  {:>9}  {}",
+        "{:name_width$}  {:10}  {:region_width$}  {:>8}  {:>8}  {:>9}  {:>9}  {}",
         "MASTER", "ROLE", "REGION", "MINIONS", "LAG", "RTT P50", "RTT P99", "VERSION"
     );
     let mut lines = vec![Line::default().add(HEAD, &heading)];
-    lines.extend(status.members.iter().map(|member| self::member(member, name, region)));
+    lines
+        .extend(status.members.iter().map(|member| self::member(member, name_width, region_width)));
     lines
 }
 
-fn member(member: &MemberStatus, name: usize, region: usize) -> Line {
-    let figure =
-        |figure: Option<u64>| figure.map_or_else(|| "-".to_owned(), |figure| figure.to_string());
-    let way = |us: Option<u64>| us.map_or_else(|| "-".to_owned(), |us| latency(us, 2));
+/// Returns the table line for one master. The widths are those of the name and region columns.
+fn member(member: &MemberStatus, name_width: usize, region_width: usize) -> Line {
+    let number = |value: Option<u64>| value.map_or_else(|| "-".to_owned(), |n| n.to_string());
+    let round_trip = |us: Option<u64>| us.map_or_else(|| "-".to_owned(), |us| latency(us, 2));
 
     let (role, color) = match (&member.quarantined, member.reachable, member.role.as_str()) {
         (Some(_), ..) => ("quarantine", BAD),
@@ -209,20 +229,20 @@ fn member(member: &MemberStatus, name: usize, region: usize) -> Line {
 
     let version = member.version.as_deref().unwrap_or("-");
     Line::default()
-        .add(KEY, &format!("{:name$}", member.name))
+        .add(KEY, &format!("{:name_width$}", member.name))
         .plain("  ")
         .add(color, &format!("{role:10}"))
         .plain(&format!(
-            "  {:region$}  {:>8}  {:>8}  {:>9}  {:>9}  {version}",
+            "  {:region_width$}  {:>8}  {:>8}  {:>9}  {:>9}  {version}",
             member.region,
-            figure(member.minions),
-            figure(member.lag),
-            way(member.round_trip.map(|way| way.p50_us)),
-            way(member.round_trip.map(|way| way.p99_us))
+            number(member.minions),
+            number(member.lag),
+            round_trip(member.round_trip.map(|stats| stats.p50_us)),
+            round_trip(member.round_trip.map(|stats| stats.p99_us))
         ))
 }
 
-/// How wide columns are that hold names.
+/// The widths of the user and function columns in the job table, in characters.
 #[derive(Debug, Clone, Copy)]
 struct Columns {
     user: usize,
@@ -230,19 +250,20 @@ struct Columns {
 }
 
 impl Columns {
-    /// On a screen of this width: a narrow one keeps some room for the target.
+    /// Returns the column widths for a screen of `width` characters. A narrow screen gets narrow
+    /// columns, to leave space for the target.
     fn of(width: usize) -> Self {
         if width < 110 { Self { user: 8, function: 14 } } else { Self { user: 12, function: 28 } }
     }
 }
 
-/// Open jobs, the oldest first.
-fn jobs(sight: &Sight, Columns { user, function }: Columns) -> Vec<Line> {
-    let mut jobs: Vec<&JobSummary> = sight.active.iter().collect();
+/// Returns one table line for each active job, oldest first.
+fn jobs(view: &Sight, Columns { user, function }: Columns) -> Vec<Line> {
+    let mut jobs: Vec<&JobSummary> = view.active.iter().collect();
     jobs.sort_by_key(|job| (job.opened, job.jid));
 
     let line = |job: &&JobSummary| {
-        let age = sight.as_of.unix_micros().saturating_sub(job.opened.unix_micros()) / 1_000_000;
+        let age = view.as_of.unix_micros().saturating_sub(job.opened.unix_micros()) / 1_000_000;
         let returned = format!("{}/{}", job.returned, job.targeted);
         Line::default().add(KEY, &job.jid.to_string()).plain(&format!(
             " {:>8}  {returned:>9}  {:user$}  {:function$}  {}",
@@ -255,6 +276,7 @@ fn jobs(sight: &Sight, Columns { user, function }: Columns) -> Vec<Line> {
     jobs.iter().map(line).collect()
 }
 
+/// Shortens `text` to `width` characters, ending with an ellipsis if it was longer.
 fn short(text: &str, width: usize) -> String {
     if text.chars().count() <= width {
         text.to_owned()
@@ -270,26 +292,37 @@ mod tests {
 
     fn job(seconds: u64, function: &str) -> JobSummary {
         serde_json::from_value(json!({
-            "jid": format!("202611230006{seconds:02}290107"), "fun": function, "arguments": [], "user": "root",
-            "target": {"kind": "glob", "expression": "*"}, "opened": 1_795_392_390_000_000_u64 + seconds * 1_000_000,
+            "jid": format!("202611230006{seconds:02}290107"),
+            "fun": function, "arguments": [], "user": "root",
+            "target": {"kind": "glob", "expression": "*"},
+            "opened": 1_795_392_390_000_000_u64 + seconds * 1_000_000,
             "state": "open", "targeted": 10, "returned": 3,
         }))
         .expect("a job")
     }
 
+    /// Returns a view of three masters, of which m3 is unreachable, with two active jobs.
     fn sight() -> Sight {
         let member = |name: &str, role: &str, reachable: bool| {
             json!({
-                "id": 1, "name": name, "role": role, "state": "active", "region": "eu", "zone": "", "reachable": reachable,
-                "endpoints": {"fanout": "m:1", "session": "m:2", "mesh": "m:3", "api": "m:4"}, "lag": 0, "minions": 7,
+                "id": 1, "name": name, "role": role, "state": "active",
+                "region": "eu", "zone": "", "reachable": reachable,
+                "endpoints": {"fanout": "m:1", "session": "m:2", "mesh": "m:3", "api": "m:4"},
+                "lag": 0, "minions": 7,
                 "round_trip": {"p50_us": 300, "p99_us": 1_250, "count": 9}, "version": "0.1.0",
             })
         };
 
         let status = json!({
-            "cluster": "00".repeat(16), "ca_fingerprint": "ab".repeat(32), "quorum": true, "failure_tolerance": 1, "leader": "m1",
-            "term": 2, "members": [member("m1", "leader", true), member("m2", "follower", true), member("m3", "follower", false)],
-            "minions_accepted": 20, "minions_connected": 19, "masters_heard": 2, "masters_all": 3, "jobs_open": 2, "level": 1, "master_list": [1, 4],
+            "cluster": "00".repeat(16), "ca_fingerprint": "ab".repeat(32),
+            "quorum": true, "failure_tolerance": 1, "leader": "m1", "term": 2,
+            "members": [
+                member("m1", "leader", true),
+                member("m2", "follower", true),
+                member("m3", "follower", false)
+            ],
+            "minions_accepted": 20, "minions_connected": 19, "masters_heard": 2, "masters_all": 3,
+            "jobs_open": 2, "level": 1, "master_list": [1, 4],
         });
 
         let as_of = LogicalTime::from_unix_micros(1_795_392_390_000_000 + 60_000_000);
@@ -305,8 +338,8 @@ mod tests {
         }
     }
 
-    fn shown(sight: &Sight, size: (usize, usize), scrolled: &mut usize) -> Vec<String> {
-        let lines = frame(sight, None, Duration::ZERO, size, scrolled);
+    fn shown(view: &Sight, size: (usize, usize), scrolled: &mut usize) -> Vec<String> {
+        let lines = frame(view, None, Duration::ZERO, size, scrolled);
         lines.iter().map(|line| style::plain(line).trim_end().to_owned()).collect()
     }
 

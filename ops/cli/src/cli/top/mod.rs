@@ -1,13 +1,12 @@
-//! `saltern top`: the cluster on one terminal screen, anew every second or two.
+//! `saltern top`: a full-screen view of the cluster that refreshes every few seconds.
 //!
-//! ```text
-//!   masters ── status, newest jobs, active jobs ─▶ Sight ─▶ frame (pure) ─▶ terminal
-//!   keyboard ─ q, Ctrl-C: leave · r: look now · ↑ ↓: scroll ──┘
-//! ```
+//! Each refresh fetches the cluster status, the newest jobs and the active jobs. The module `frame`
+//! turns them into lines without any I/O, and `terminal` draws the lines. The keys `q` and Ctrl-C
+//! quit, `r` refreshes, and the arrow keys scroll.
 //!
-//! **Invariants.** The terminal is given back as it was, however it ends but by SIGKILL. A master
-//! that does not answer leaves the last picture standing, with its age. **It refuses** to start
-//! without a terminal on both ends.
+//! The terminal is restored on every kind of exit except SIGKILL. If no master responds, the last
+//! view stays on the screen with its age. The command does not start unless both standard input and
+//! standard output are terminals.
 
 mod frame;
 mod terminal;
@@ -23,25 +22,29 @@ use std::time::Duration;
 use terminal::{Key, Terminal};
 use tokio::time::sleep;
 
-/// Jobs that the rate is counted over, the newest ones: at 1,000 a second this is half a second,
-/// enough for a rate.
+/// The number of newest jobs that are fetched to compute the job rate. At 1,000 jobs per second
+/// they cover half a second, which is enough for a rate.
 const JOBS_LOOKED: &str = "500";
 
-/// How often the keyboard is asked.
+/// The interval at which the keyboard is polled.
 const KEYS_EVERY: Duration = Duration::from_millis(50);
 
-/// What `top` takes.
+/// The arguments of `saltern top`.
 #[derive(Debug, Clone, clap::Args)]
 #[command(
     after_help = "Keys: q leaves, r looks now, arrows scroll\n\nExample:\n  saltern top --every 5s"
 )]
 pub struct TopArguments {
-    /// How often it looks
+    /// The interval between refreshes
     #[arg(long, value_name = "SPAN", default_value = "2s", value_parser = super::duration::parse)]
     every: Duration,
 }
 
-/// Shows the cluster until `q`.
+/// Runs `saltern top` until the operator quits or a signal arrives. Returns the exit code 0, or
+/// that of the signal.
+///
+/// Fails if standard input or output is not a terminal, the first request to the masters fails, or
+/// the terminal cannot be used.
 pub async fn run(arguments: TopArguments, session: &mut Session) -> Result<u8, CliError> {
     if !(std::io::stdin().is_terminal() && std::io::stdout().is_terminal()) {
         let message = "saltern top needs a terminal; without one use `saltern cluster status -o \
@@ -51,30 +54,31 @@ pub async fn run(arguments: TopArguments, session: &mut Session) -> Result<u8, C
 
     tokio::select! {
         end = watch(arguments, session) => end,
-        // The terminal is given back as the watching is dropped.
+        // Dropping the other future restores the terminal.
         code = asked_to_end() => Ok(code),
     }
 }
 
-/// Shows what there is until the operator quits.
+/// Takes over the terminal, and refreshes the view until the operator quits.
 async fn watch(arguments: TopArguments, session: &mut Session) -> Result<u8, CliError> {
     let clock = SystemClock::new();
 
-    // The first look is before the screen is taken: what is wrong stands on the terminal
-    // afterwards.
-    let mut sight = look(session).await?;
-    let mut seen_at = clock.monotonic();
+    // Fetch once before taking over the screen, so that an error at start-up stays visible.
+    let mut view = look(session).await?;
+    let mut fetched_at = clock.monotonic();
 
-    let mut trouble = None;
+    let mut fetch_error = None;
     let mut scrolled = 0_usize;
     let mut terminal = Terminal::take(session.screen.colors())?;
     loop {
-        let age = clock.monotonic().saturating_sub(seen_at);
+        let age = clock.monotonic().saturating_sub(fetched_at);
         let (width, height) = terminal.size();
-        let lines = frame::frame(&sight, trouble.as_deref(), age, (width, height), &mut scrolled);
+        let lines =
+            frame::frame(&view, fetch_error.as_deref(), age, (width, height), &mut scrolled);
         terminal.draw(&lines)?;
 
-        let until = clock.monotonic() + arguments.every;
+        // Handle keys until the next refresh is due. Scrolling and resizing redraw the same data.
+        let next_refresh = clock.monotonic() + arguments.every;
         loop {
             match terminal.key()? {
                 Some(Key::Leave) => return Ok(0),
@@ -82,7 +86,7 @@ async fn watch(arguments: TopArguments, session: &mut Session) -> Result<u8, Cli
                 Some(Key::Up) => scrolled = scrolled.saturating_sub(1),
                 Some(Key::Down) => scrolled = scrolled.saturating_add(1),
                 None if terminal.size() != (width, height) => {}
-                None if clock.monotonic() < until => {
+                None if clock.monotonic() < next_refresh => {
                     sleep(KEYS_EVERY).await;
                     continue;
                 }
@@ -90,46 +94,50 @@ async fn watch(arguments: TopArguments, session: &mut Session) -> Result<u8, Cli
             }
 
             let lines =
-                frame::frame(&sight, trouble.as_deref(), age, terminal.size(), &mut scrolled);
+                frame::frame(&view, fetch_error.as_deref(), age, terminal.size(), &mut scrolled);
             terminal.draw(&lines)?;
         }
 
-        // A master that is silent must not hold the keyboard up for long: the last picture stays,
-        // with its age.
-        let looked = tokio::select! {
-            looked = look(session) => Some(looked),
+        // Keep watching for the quit key, in case a master is slow to respond. After an error, the
+        // previous data stays on the screen with its age.
+        let fetched = tokio::select! {
+            fetched = look(session) => Some(fetched),
             () = pressed_leave(&mut terminal) => None,
         };
 
-        match looked {
+        match fetched {
             None => return Ok(0),
-            Some(Ok(new)) => (sight, seen_at, trouble) = (new, clock.monotonic(), None),
+            Some(Ok(new)) => {
+                view = new;
+                fetched_at = clock.monotonic();
+                fetch_error = None;
+            }
             Some(Err(error)) => {
-                trouble = Some(error.to_string().lines().next().unwrap_or_default().to_owned())
+                fetch_error = Some(error.to_string().lines().next().unwrap_or_default().to_owned())
             }
         }
     }
 }
 
-/// Ends when the operator wants to leave.
+/// Waits until the operator presses a quit key, or reading the keyboard fails.
 async fn pressed_leave(terminal: &mut Terminal) {
     while !matches!(terminal.key(), Ok(Some(Key::Leave)) | Err(_)) {
         sleep(KEYS_EVERY).await;
     }
 }
 
-/// Asks a master for everything on the screen.
+/// Fetches all the data for one screen from a master.
 async fn look(session: &mut Session) -> Result<Sight, CliError> {
-    let answer = session.client.get::<ClusterStatus>("/v1/cluster/status", "").await?;
-    let as_of = answer.as_of;
-    let master = answer.master.clone();
+    let response = session.client.get::<ClusterStatus>("/v1/cluster/status", "").await?;
+    let as_of = response.as_of;
+    let master = response.master.clone();
 
-    let stale_ms = answer.stale_ms;
+    let stale_ms = response.stale_ms;
     let newest =
         session.client.get::<JobPage>("/v1/jobs", &format!("limit={JOBS_LOOKED}")).await?.value;
     let active = session.client.get::<JobPage>("/v1/jobs", "active=true&limit=1000").await?.value;
     Ok(Sight {
-        status: answer.value,
+        status: response.value,
         master,
         stale_ms,
         as_of,

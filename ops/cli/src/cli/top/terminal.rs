@@ -1,4 +1,5 @@
-//! The terminal as one screen: taken with another buffer and without echo, given back as it was.
+//! Full-screen terminal handling for `saltern top`. The terminal is switched to raw mode and the
+//! alternate screen, and is restored afterwards.
 
 use crate::output::style;
 use rustix::termios::{
@@ -6,51 +7,57 @@ use rustix::termios::{
 };
 use std::io::{self, Write};
 
-/// A screen where the terminal does not say how large it is.
+/// The columns and rows that are assumed if the terminal does not report its size.
 const SIZE_DEFAULT: (usize, usize) = (80, 24);
 
-/// Largest screen that is drawn: a terminal that says more is not believed.
+/// The maximum number of columns or rows that are drawn. A larger reported size is implausible.
 const SIDE_MAX: usize = 1_000;
 
-/// What the operator pressed.
+/// An action that the operator requested with a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Key {
-    /// `q`, Ctrl-C, Escape.
+    /// Quit: `q`, Ctrl-C, Ctrl-D or Escape.
     Leave,
-    /// `r`, space.
+    /// Refresh now: `r` or space.
     Look,
-    /// Up, `k`.
+    /// Scroll up: the up arrow or `k`.
     Up,
-    /// Down, `j`.
+    /// Scroll down: the down arrow or `j`.
     Down,
 }
 
-/// The terminal while it is taken.
+/// A guard that keeps the terminal in full-screen mode, and restores it when dropped.
 pub struct Terminal {
+    /// The terminal settings to restore.
     before: Termios,
     colors: bool,
 }
 
 impl Terminal {
-    /// Takes it: no echo, keys at once, the other buffer, no cursor.
+    /// Switches the terminal to raw mode and the alternate screen, and hides the cursor. If
+    /// `colors` is false, lines are drawn without colours.
+    ///
+    /// Fails if standard input is not a terminal or standard output cannot be written.
     pub fn take(colors: bool) -> io::Result<Self> {
         let stdin = io::stdin();
         let before = tcgetattr(&stdin)?;
         let mut raw = before.clone();
         raw.make_raw();
 
-        // A read gives what is there, and never waits.
+        // Make reads return the available input immediately, without blocking.
         raw.special_codes[SpecialCodeIndex::VMIN] = 0;
         raw.special_codes[SpecialCodeIndex::VTIME] = 0;
         tcsetattr(&stdin, OptionalActions::Now, &raw)?;
-        let taken = Self { before, colors };
+
+        // Create the guard before writing, so that a failed write still restores the settings.
+        let terminal = Self { before, colors };
         let mut out = io::stdout().lock();
         out.write_all(b"\x1b[?1049h\x1b[?25l\x1b[2J")?;
         out.flush()?;
-        Ok(taken)
+        Ok(terminal)
     }
 
-    /// Columns and lines.
+    /// Returns the terminal's size as (columns, rows).
     pub fn size(&self) -> (usize, usize) {
         match tcgetwinsize(io::stdout()) {
             Ok(size) if size.ws_col > 0 && size.ws_row > 0 => {
@@ -60,7 +67,10 @@ impl Terminal {
         }
     }
 
-    /// Puts a whole screen up, without flicker: every line overwrites what stood there.
+    /// Draws a whole screen. Each line overwrites the previous content in place, which avoids
+    /// flicker.
+    ///
+    /// Fails if standard output cannot be written.
     pub fn draw(&mut self, lines: &[String]) -> io::Result<()> {
         let mut text = String::from("\u{1b}[H");
         for (number, line) in lines.iter().enumerate() {
@@ -77,7 +87,10 @@ impl Terminal {
         out.flush()
     }
 
-    /// What was pressed since it was asked last; the newest key that means something. Never waits.
+    /// Reads the pending input without blocking and returns the action of its last key. Returns
+    /// `None` if there is no input or that key has no action.
+    ///
+    /// Fails if standard input cannot be read.
     pub fn key(&mut self) -> io::Result<Option<Key>> {
         let mut bytes = [0; 64];
         let read = rustix::io::read(io::stdin(), &mut bytes)?;
@@ -87,14 +100,14 @@ impl Terminal {
 
 impl Drop for Terminal {
     fn drop(&mut self) {
-        // If the terminal is gone there is nothing to restore.
+        // Errors are ignored. If the terminal is gone, there is nothing to restore.
         let mut out = io::stdout().lock();
         let _ = out.write_all(b"\x1b[?25h\x1b[?1049l").and_then(|()| out.flush());
         let _ = tcsetattr(io::stdin(), OptionalActions::Now, &self.before);
     }
 }
 
-/// What a few bytes of the keyboard mean.
+/// Returns the action of the last key in the raw keyboard input `bytes`, if it has one.
 fn key(bytes: &[u8]) -> Option<Key> {
     match bytes {
         [] => None,

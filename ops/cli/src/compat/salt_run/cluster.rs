@@ -1,4 +1,4 @@
-//! `cluster.*`: the masters, under the names of Salt's cluster runner.
+//! The `cluster.*` runners, which describe the masters with the keys of Salt's cluster runner.
 
 use super::Given;
 use crate::cli::{CliError, Session};
@@ -6,48 +6,62 @@ use saltern_wire::Value;
 use saltern_wire::api::{ClusterStatus, MemberStatus};
 use serde_json::json;
 
-/// The value of a runner, and the exit code.
-pub async fn run(verb: &str, given: Given, session: &mut Session) -> Result<(Value, u8), CliError> {
-    given.end()?;
-    let answer = session.client.get("/v1/cluster/status", "").await?;
-    let master = answer.master.clone();
-    let status: ClusterStatus = session.fresh(answer)?;
+/// Executes the runner `cluster.<verb>` and returns its result and the exit code.
+///
+/// Fails if any arguments were passed, or if the cluster status cannot be read.
+pub async fn run(
+    verb: &str,
+    arguments: Given,
+    session: &mut Session,
+) -> Result<(Value, u8), CliError> {
+    arguments.end()?;
+    let response = session.client.get("/v1/cluster/status", "").await?;
+    let master = response.master.clone();
+    let status: ClusterStatus = session.fresh(response)?;
     Ok((if verb == "members" { members(&status, &master) } else { ring(&status) }, 0))
 }
 
-/// Whether it votes.
+/// Returns whether the master is a Raft voter.
 fn votes(member: &MemberStatus) -> bool {
     matches!(member.role.as_str(), "leader" | "follower")
 }
 
+/// Builds the result of `cluster.members`. `master` is the name of the master that reported
+/// `status`.
 fn members(status: &ClusterStatus, master: &str) -> Value {
-    let named = |is: &dyn Fn(&MemberStatus) -> bool| -> Vec<&str> {
+    let names_where = |predicate: &dyn Fn(&MemberStatus) -> bool| -> Vec<&str> {
         status
             .members
             .iter()
-            .filter(|member| is(member))
+            .filter(|member| predicate(member))
             .map(|member| member.name.as_str())
             .collect()
     };
 
-    let learners = named(&|member| !votes(member));
-    let voters = named(&votes);
+    let learners = names_where(&|member| !votes(member));
+    let voters = names_where(&votes);
     json!({
-        "leader_id": named(&|member| member.role == "leader").first(),
+        "leader_id": names_where(&|member| member.role == "leader").first(),
         "learner_count": learners.len(),
         "learners": learners,
         "membership_version": status.master_list.1,
         "node_id": master,
         "recently_demoted": [],
         "term": status.term,
-        "unhealthy_voters": named(&|member| votes(member) && !member.reachable),
+        "unhealthy_voters": names_where(&|member| votes(member) && !member.reachable),
         "voter_count": voters.len(),
         "voters": voters,
     })
 }
 
-/// Salt spreads keys over a ring; here every master holds everything.
+/// Builds the result of `cluster.ring_info`. Salt spreads keys over a hash ring, but here every
+/// master holds all data, so the number of virtual nodes is 0.
 fn ring(status: &ClusterStatus) -> Value {
     let nodes: Vec<&str> = status.members.iter().map(|member| member.name.as_str()).collect();
-    json!({ "is_clustered": nodes.len() > 1, "node_count": nodes.len(), "nodes": nodes, "vnodes": 0 })
+    json!({
+        "is_clustered": nodes.len() > 1,
+        "node_count": nodes.len(),
+        "nodes": nodes,
+        "vnodes": 0,
+    })
 }

@@ -1,4 +1,7 @@
-//! `state.event`: events as they happen, one `TAG<tab>DATA` a line, or indented with `pretty=True`.
+//! The `state.event` runner, which prints the cluster's events as they happen.
+//!
+//! Each event is one line of the form `TAG<tab>DATA`. With `pretty=True`, the data is indented over
+//! several lines.
 
 use super::Given;
 use crate::cli::{CliError, Session};
@@ -12,63 +15,76 @@ use saltern_wire::{LogicalTime, Value};
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// Pause before a stream is opened again.
+/// The pause before a broken event stream is reopened.
 const RECONNECT_PAUSE: Duration = Duration::from_millis(500);
 
-/// How often every master may be unreachable in a row: about half a minute of a whole cluster being
-/// away.
+/// The maximum number of consecutive reconnection attempts that may find no master reachable. This
+/// tolerates an outage of the whole cluster of about half a minute.
 const ATTEMPTS_MAX: u32 = 60;
 
-/// Prints events until `count` of them have been printed, or Ctrl-C.
-pub async fn run(mut given: Given, form: Form, session: &mut Session) -> Result<u8, CliError> {
-    let left = given.number("count")?.filter(|count| *count > 0);
-    let pretty = given.named("pretty").is_some_and(|text| matches!(text.as_str(), "true" | "True"));
-    drop(given.named("quiet"));
+/// Prints matching events until the runner's `count` argument is reached or the user presses
+/// Ctrl-C. Returns the exit code.
+///
+/// Fails if the arguments are invalid, the event stream cannot be opened, or the output cannot be
+/// written.
+pub async fn run(mut arguments: Given, form: Form, session: &mut Session) -> Result<u8, CliError> {
+    let remaining = arguments.number("count")?.filter(|count| *count > 0);
+    let pretty =
+        arguments.named("pretty").is_some_and(|text| matches!(text.as_str(), "true" | "True"));
+    drop(arguments.named("quiet"));
 
     // Salt's tagmatch is a glob that defaults to everything.
-    let tag = Glob::new(given.take("tagmatch").as_deref().unwrap_or("*"));
-    given.end()?;
+    let tag = Glob::new(arguments.take("tagmatch").as_deref().unwrap_or("*"));
+    arguments.end()?;
+
     let mut interrupt = asked_to_end();
-    let listening = Listening { tag, left, pretty, form };
+    let listener = Listening { tag, left: remaining, pretty, form };
     tokio::select! {
-        end = listening.run(session) => end,
+        end = listener.run(session) => end,
         _ = &mut interrupt => Ok(0),
     }
 }
 
+/// A subscriber to the event stream, with the filter and output options of `state.event`.
 struct Listening {
     tag: Glob,
-    /// Events that are still wanted, if there is an end.
+    /// The number of events still to be printed, or `None` if there is no limit.
     left: Option<u64>,
     pretty: bool,
     form: Form,
 }
 
 impl Listening {
+    /// Prints events until the requested number is reached, reconnecting whenever the stream
+    /// breaks. Returns the exit code.
     async fn run(mut self, session: &mut Session) -> Result<u8, CliError> {
-        let mut failed = 0;
-        let mut last = None::<String>;
+        let mut failed_attempts = 0;
+        let mut last_id = None::<String>;
         loop {
-            let opened = session.client.events("/v1/events", "", last.clone()).await;
+            // Retry unreachable masters only after an event has arrived, so that a wrong address
+            // fails immediately.
+            let opened = session.client.events("/v1/events", "", last_id.clone()).await;
             let mut events = match opened {
                 Ok(events) => events,
-                Err(ClientError::Unreachable { .. }) if last.is_some() && failed < ATTEMPTS_MAX => {
-                    failed += 1;
+                Err(ClientError::Unreachable { .. })
+                    if last_id.is_some() && failed_attempts < ATTEMPTS_MAX =>
+                {
+                    failed_attempts += 1;
                     sleep(RECONNECT_PAUSE).await;
                     continue;
                 }
                 Err(error) => return Err(error.into()),
             };
 
-            failed = 0;
+            failed_attempts = 0;
 
-            // Until the stream breaks: the next master goes on behind the last id.
-            while let Ok(told) = events.next().await {
-                last = told.id.or(last);
-                let Ok(event) = serde_json::from_str::<Event>(&told.data) else {
+            // Read until the stream breaks. The next master resumes after `last_id`.
+            while let Ok(message) = events.next().await {
+                last_id = message.id.or(last_id);
+                let Ok(event) = serde_json::from_str::<Event>(&message.data) else {
                     session.screen.warn(&format!(
                         "passed over event {}, which cannot be read",
-                        last.as_deref().unwrap_or("without an id")
+                        last_id.as_deref().unwrap_or("without an id")
                     ))?;
                     continue;
                 };
@@ -87,7 +103,8 @@ impl Listening {
         }
     }
 
-    /// Shows a wanted event; whether it was the last one.
+    /// Prints `event` if its tag matches the filter. Returns `true` once the requested number of
+    /// events has been printed.
     fn show(&mut self, event: &Event, session: &mut Session) -> Result<bool, CliError> {
         if !self.tag.matches(&event.tag) {
             return Ok(false);
@@ -96,14 +113,14 @@ impl Listening {
         session.screen.data(&line(event, self.pretty, self.form))?;
         self.left = self.left.map(|left| left - 1);
         if self.left == Some(0) {
-            // What Salt's runner itself returns.
+            // Salt ends by printing the runner's own return value, which is Python's `None`.
             session.screen.data("None\n")?;
         }
         Ok(self.left == Some(0))
     }
 }
 
-/// One event as Salt prints it.
+/// Formats an event as Salt prints it: the tag, a tab, and the data as JSON with a `_stamp` field.
 pub fn line(event: &Event, pretty: bool, form: Form) -> String {
     let mut data = event.data.clone();
     if let Value::Object(map) = &mut data {
@@ -113,7 +130,7 @@ pub fn line(event: &Event, pretty: bool, form: Form) -> String {
     format!("{}\t{text}", style::clean(&event.tag))
 }
 
-/// `2026-11-23T00:06:30.290718+00:00`, as Python writes it.
+/// Formats `time` as Python does, for example `2026-11-23T00:06:30.290718+00:00`.
 fn stamp(time: LogicalTime) -> String {
     time.to_string().trim_end_matches('Z').to_owned() + "+00:00"
 }
@@ -125,8 +142,8 @@ mod tests {
 
     const GOLDEN: &str = include_str!("../../../tests/golden/events.txt");
 
-    /// An event as a master tells it that is recorded in the transcript: Salt's own data, its stamp
-    /// a number.
+    /// Parses a line of the transcript recorded from Salt into the event that a master would send.
+    /// The data is kept unchanged, and its `_stamp` becomes the event's time.
     fn recorded(line: &str) -> Event {
         let (tag, data) = line.split_once('\t').expect("a tag and its data");
         let data: Value = serde_json::from_str(data).expect("JSON");
@@ -144,6 +161,7 @@ mod tests {
         for text in lines {
             assert_eq!(line(&recorded(text), false, Form::default()), format!("{text}\n"));
         }
+
         let pretty = line(&recorded(GOLDEN.lines().next().expect("a line")), true, Form::default());
         assert!(pretty.contains("\t{\n    \"jid\": \"20261123000630290128\",\n"), "{pretty}");
     }

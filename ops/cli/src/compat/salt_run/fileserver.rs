@@ -1,4 +1,4 @@
-//! `salt-run fileserver.*`.
+//! The `fileserver.*` runners and `git_pillar.update`, which list and refresh the masters' files.
 
 use super::Given;
 use crate::cli::{CliError, Session, files};
@@ -8,22 +8,21 @@ use saltern_wire::api::files::FileView;
 use saltern_wire::files::{Tree, TreeKind};
 use saltern_wire::{Map, Value};
 
+/// Executes the runner `fileserver.<verb>` and returns its result and the exit code.
 pub(super) async fn run(
     verb: &str,
-    mut given: Given,
+    mut arguments: Given,
     session: &mut Session,
 ) -> Result<(Value, u8), CliError> {
-    let saltenv = verb
-        .ends_with("_list")
-        .then(|| given.take("saltenv"))
-        .flatten()
-        .unwrap_or_else(|| "base".into());
+    // Only the listing runners take an environment.
+    let saltenv = if verb.ends_with("_list") { arguments.take("saltenv") } else { None };
+    let saltenv = saltenv.unwrap_or_else(|| "base".into());
     if verb == "update" {
-        // Every backend is updated, so the one that a script names is too.
-        given.take("backend");
+        // Ignore `backend`: all backends are updated, including the one that a script names.
+        arguments.take("backend");
     }
 
-    given.end()?;
+    arguments.end()?;
     let value = match verb {
         "update" => {
             return files::update(session)
@@ -37,22 +36,25 @@ pub(super) async fn run(
                 .filter(|view| view.tree == TreeKind::Files);
             views.map(|view| view.name.to_string()).collect()
         }
+
+        // Only files have a size. An empty directory has the git id of the empty tree.
         "file_list" => paths(&saltenv, |file| file.size.is_some(), session).await?,
         "dir_list" => paths(&saltenv, |file| file.size.is_none(), session).await?,
         "empty_dir_list" => {
             paths(&saltenv, |file| Tree::default().to_object().id() == Ok(file.id), session).await?
         }
-        // A revision has no links.
+        // `symlink_list` is always empty, because a revision of files contains no symbolic links.
         _ => Map::new().into(),
     };
 
     Ok((value, 0))
 }
 
-/// As in Salt, an environment that does not exist has none.
+/// Returns the paths of the files and directories in `saltenv` for which `include` is true. As in
+/// Salt, the list is empty if the environment does not exist.
 async fn paths(
     saltenv: &str,
-    wanted: fn(&FileView) -> bool,
+    include: fn(&FileView) -> bool,
     session: &mut Session,
 ) -> Result<Value, CliError> {
     let listed: Vec<FileView> =
@@ -60,5 +62,5 @@ async fn paths(
             Err(error) if error.refusal() == Some(ApiErrorCode::NotFound) => Vec::new(),
             listed => listed?,
         };
-    Ok(listed.into_iter().filter(wanted).map(|file| file.path).collect())
+    Ok(listed.into_iter().filter(include).map(|file| file.path).collect())
 }

@@ -1,4 +1,4 @@
-//! `jobs.*`: what the truth holds of jobs, under Salt's headings.
+//! The `jobs.*` runners, which show the cluster's stored jobs with the keys that Salt uses.
 
 use super::Given;
 use crate::cli::job::start_time;
@@ -12,40 +12,45 @@ use saltern_wire::target::glob::Glob;
 use saltern_wire::{JobId, Map, Value};
 use serde_json::json;
 
-/// Jobs that a list holds at most: what one screen's history bears. `count=N` asks for fewer,
-/// `saltern job list` pages.
+/// The maximum number of jobs that `jobs.list_jobs` returns, which is about what a terminal's
+/// scrollback can hold. `count=N` lowers the limit, and `saltern job list` can page further.
 const JOBS_MAX: usize = 10_000;
 
-/// Jobs that are asked for at one time.
+/// The number of jobs to fetch in one API request.
 const PAGE: &str = "1000";
 
-/// Jobs that `jobs.active` looks into, each with everything that it returned.
+/// The maximum number of jobs that `jobs.active` shows. Each is fetched with all of its returns.
 const ACTIVE_MAX: usize = 200;
 
-/// The value of a runner, and the exit code.
+/// Executes the runner `jobs.<verb>` and returns its result and the exit code. `lookup_jid` exits
+/// with 1 if any minion returned a failure.
+///
+/// Fails if the arguments are invalid or the jobs cannot be read.
 pub async fn run(
     verb: &str,
-    mut given: Given,
+    mut arguments: Given,
     session: &mut Session,
 ) -> Result<(Value, u8), CliError> {
     match verb {
-        "list_jobs" => Ok((list(given, session).await?, 0)),
+        "list_jobs" => Ok((list(arguments, session).await?, 0)),
         "active" => {
-            given.end()?;
+            arguments.end()?;
             Ok((active(session).await?, 0))
         }
         "last_run" => {
-            let function = given.take("function");
-            given.end()?;
+            let function = arguments.take("function");
+            arguments.end()?;
             let filter = JobFilter { function, ..JobFilter::default() };
             match lookup::jobs(&filter, |_| true, 1, session).await?.jobs.first() {
                 Some(job) => Ok((print(&lookup::job(job.jid, session).await?), 0)),
                 None => Ok((json!({}), 0)),
             }
         }
+
+        // All other runners show a single job, given by its jid.
         _ => {
-            let jid = jid(&given.need("jid")?)?;
-            given.end()?;
+            let jid = jid(&arguments.need("jid")?)?;
+            arguments.end()?;
 
             let view = lookup::job(jid, session).await?;
             Ok(match verb {
@@ -65,32 +70,42 @@ fn jid(text: &str) -> Result<JobId, CliError> {
     text.parse().map_err(|error| CliError::Usage(format!("{error}")))
 }
 
-/// The globs of one `search_` argument, which Salt takes as a list or separated by commas; all
-/// match if it is not given.
-fn search(given: &mut Given, name: &str) -> impl Fn(&str) -> bool + use<> {
+/// Removes the argument `name` (such as `search_function`) and returns a predicate that tests text
+/// against its globs.
+///
+/// As in Salt, the globs are a list or are separated by commas. If the argument is absent,
+/// everything matches.
+fn search(arguments: &mut Given, name: &str) -> impl Fn(&str) -> bool + use<> {
     let glob = |item: &str| Glob::new(item.trim_matches(['"', '\'']));
-    let globs = given.named(name).map(|text| {
+    let globs = arguments.named(name).map(|text| {
         let items = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(&text);
         list_items(items).map(glob).collect::<Vec<_>>()
     });
     move |text| globs.as_ref().is_none_or(|globs| globs.iter().any(|glob| glob.matches(text)))
 }
 
-async fn list(mut given: Given, session: &mut Session) -> Result<Value, CliError> {
-    let count =
-        given.number("count")?.and_then(|count| usize::try_from(count).ok()).unwrap_or(JOBS_MAX);
-    let mut time = |name| {
-        given.named(name).map(|text| lookup::time(&text)).transpose().map_err(CliError::Usage)
+/// Builds the result of `jobs.list_jobs`: the newest matching jobs by jid, oldest first.
+async fn list(mut arguments: Given, session: &mut Session) -> Result<Value, CliError> {
+    let count = arguments
+        .number("count")?
+        .and_then(|count| usize::try_from(count).ok())
+        .unwrap_or(JOBS_MAX);
+    let mut take_time = |name| {
+        arguments.named(name).map(|text| lookup::time(&text)).transpose().map_err(CliError::Usage)
     };
-    let filter =
-        JobFilter { since: time("start_time")?, until: time("end_time")?, ..JobFilter::default() };
-    let function = search(&mut given, "search_function");
-    let target = search(&mut given, "search_target");
-    given.end()?;
-    let wanted = |job: &JobSummary| {
+    let filter = JobFilter {
+        since: take_time("start_time")?,
+        until: take_time("end_time")?,
+        ..JobFilter::default()
+    };
+    let function = search(&mut arguments, "search_function");
+    let target = search(&mut arguments, "search_target");
+    arguments.end()?;
+
+    let is_match = |job: &JobSummary| {
         function(&job.function) && list_items(&job.target.expression).any(&target)
     };
-    let jobs = lookup::jobs(&filter, wanted, count.min(JOBS_MAX), session).await?.jobs;
+    let jobs = lookup::jobs(&filter, is_match, count.min(JOBS_MAX), session).await?.jobs;
     if jobs.len() == JOBS_MAX {
         session.screen.note(&format!(
             "the newest {JOBS_MAX} jobs; older ones: saltern job list --before JID"
@@ -101,16 +116,16 @@ async fn list(mut given: Given, session: &mut Session) -> Result<Value, CliError
     Ok(jobs.iter().rev().map(entry).collect::<Map>().into())
 }
 
-/// Salt's headings of a job.
+/// Returns the fields that Salt shows for every job, such as `Function`, `Target` and `StartTime`.
 fn headings(job: &JobSummary) -> Map {
-    let mut words = job.arguments.clone();
+    let mut arguments = job.arguments.clone();
     if !job.keywords.is_empty() {
-        words.push(Value::Object(job.keywords.clone()));
+        arguments.push(Value::Object(job.keywords.clone()));
     }
 
     let headings = json!({
         "Function": job.function,
-        "Arguments": words,
+        "Arguments": arguments,
         "Target": target::shown(&job.target),
         "Target-type": job.target.kind.as_str(),
         "User": job.user,
@@ -119,24 +134,25 @@ fn headings(job: &JobSummary) -> Map {
     if let Value::Object(map) = headings { map } else { Map::new() }
 }
 
-/// Open jobs: who has returned, and who is running it.
+/// Builds the result of `jobs.active`: for each unfinished job, the minions that have returned and
+/// those that are still running it.
 async fn active(session: &mut Session) -> Result<Value, CliError> {
-    let answer =
+    let response =
         session.client.get("/v1/jobs", &query(&[("active", "true"), ("limit", PAGE)])).await?;
-    let page: JobPage = session.fresh(answer)?;
+    let page: JobPage = session.fresh(response)?;
     if page.jobs.len() > ACTIVE_MAX {
         session
             .screen
             .note(&format!("the newest {ACTIVE_MAX} of {} active jobs", page.jobs.len()))?;
     }
 
-    let mut out = Map::new();
+    let mut jobs_by_jid = Map::new();
     for job in page.jobs.iter().take(ACTIVE_MAX).rev() {
         let view = lookup::job(job.jid, session).await?;
         let mut headings = headings(job);
         let running = view.missing.iter().filter(|missing| missing.state == Progress::Accepted);
 
-        // Salt names the process beside the minion; which one that is only the minion knows.
+        // Salt shows a process id for each minion. The masters do not have it, so it is null.
         let running: Vec<Value> =
             running.map(|missing| json!({ (missing.minion.as_str()): null })).collect();
         headings.insert(
@@ -144,13 +160,13 @@ async fn active(session: &mut Session) -> Result<Value, CliError> {
             view.returns.keys().map(|minion| Value::from(minion.as_str())).collect(),
         );
         headings.insert("Running".into(), running.into());
-        out.insert(job.jid.to_string(), headings.into());
+        jobs_by_jid.insert(job.jid.to_string(), headings.into());
     }
 
-    Ok(out.into())
+    Ok(jobs_by_jid.into())
 }
 
-/// `{minion: return}`.
+/// Builds the result of `jobs.lookup_jid`, a map from each minion to its return value.
 fn returns(view: &JobView) -> Value {
     view.returns
         .iter()
@@ -159,6 +175,8 @@ fn returns(view: &JobView) -> Value {
         .into()
 }
 
+/// Builds the result of `jobs.exit_success`, a map from each minion to whether it succeeded. A
+/// minion that has not returned counts as failed.
 fn successes(view: &JobView) -> Value {
     let returned =
         view.returns.iter().map(|(minion, view)| (minion.to_string(), Value::Bool(view.success)));
@@ -170,7 +188,7 @@ fn successes(view: &JobView) -> Value {
     returned.chain(missing).collect::<Map>().into()
 }
 
-/// One job with everything.
+/// Builds the result of `jobs.list_job`: the job's summary, its minions and all their returns.
 fn whole(view: &JobView) -> Value {
     let mut map = headings(&view.summary);
     map.insert("jid".into(), view.summary.jid.to_string().into());
@@ -178,13 +196,21 @@ fn whole(view: &JobView) -> Value {
         "Minions".into(),
         view.minions.iter().map(|minion| Value::from(minion.as_str())).collect(),
     );
-    let result = |view: &saltern_wire::api::ReturnView| json!({ "return": view.value, "retcode": view.retcode, "success": view.success });
+
+    let result = |view: &saltern_wire::api::ReturnView| {
+        json!({
+            "return": view.value,
+            "retcode": view.retcode,
+            "success": view.success,
+        })
+    };
     let results: Map =
         view.returns.iter().map(|(minion, view)| (minion.to_string(), result(view))).collect();
     map.insert("Result".into(), results.into());
     map.into()
 }
 
+/// Builds the result of `jobs.print_job`, a map from the job's jid to its details.
 fn print(view: &JobView) -> Value {
     json!({ (view.summary.jid.to_string()): whole(view) })
 }

@@ -1,7 +1,7 @@
-//! `manage.*` and `mine.get`: which minions are there, and what they published.
+//! The `manage.*` runners, which list connected and disconnected minions, and `mine.get`.
 //!
-//! Presence is what masters know, so no minion is pinged. A minion whose master does not answer
-//! counts as down, and is named.
+//! The masters track which minions are connected, so no minion is pinged. A minion whose master
+//! does not respond counts as down and is named in a warning.
 
 use super::Given;
 use crate::cli::{CliError, EXIT_NO_MATCH, Session, lookup};
@@ -13,35 +13,39 @@ use saltern_wire::target::{Target, TargetKind};
 use saltern_wire::{Map, Value};
 use serde_json::json;
 
-/// The value of a runner, and the exit code.
+/// Executes the runner `manage.<verb>` and returns its result and the exit code.
+///
+/// Fails if the arguments are invalid, `tgt_type` is not `glob`, or the minions cannot be listed.
 pub async fn run(
     verb: &str,
-    mut given: Given,
+    mut arguments: Given,
     session: &mut Session,
 ) -> Result<(Value, u8), CliError> {
-    let glob = Glob::new(given.take("tgt").as_deref().unwrap_or("*"));
-    if let Some(kind) = given.named("tgt_type").filter(|kind| kind != "glob") {
+    let glob = Glob::new(arguments.take("tgt").as_deref().unwrap_or("*"));
+    if let Some(kind) = arguments.named("tgt_type").filter(|kind| kind != "glob") {
         return Err(CliError::Usage(format!(
             "manage.{verb} takes tgt as a glob, not as {kind}: use saltern minion list"
         )));
     }
 
-    // Presence needs no patience.
+    // Accept Salt's timeouts but ignore them, since no minion is pinged.
     for name in ["timeout", "gather_job_timeout"] {
-        given.number(name)?;
+        arguments.number(name)?;
     }
 
-    given.end()?;
-    let answer = session.client.get("/v1/minions", "").await?;
+    arguments.end()?;
+    let response = session.client.get("/v1/minions", "").await?;
 
-    let list: MinionList = session.fresh(answer)?;
+    let list: MinionList = session.fresh(response)?;
     let minions: Vec<&MinionView> =
         list.minions.iter().filter(|minion| glob.matches(minion.id.as_str())).collect();
+
+    // A minion's presence is unknown if its master does not respond.
     let unknown = names(&minions, |presence| presence == Presence::Unknown);
     if !unknown.is_empty() {
-        let heard = format!("{} of {} masters answer", list.masters_heard, list.masters_all);
+        let responding = format!("{} of {} masters answer", list.masters_heard, list.masters_all);
         session.screen.warn(&format!(
-            "it is unknown whether these are up, {heard}: {}",
+            "it is unknown whether these are up, {responding}: {}",
             unknown.join(", ")
         ))?;
     }
@@ -58,23 +62,25 @@ pub async fn run(
     Ok((value, 0))
 }
 
-fn names(minions: &[&MinionView], is: impl Fn(Presence) -> bool) -> Vec<String> {
+/// Returns the ids of the minions whose presence satisfies `predicate`.
+fn names(minions: &[&MinionView], predicate: impl Fn(Presence) -> bool) -> Vec<String> {
     minions
         .iter()
-        .filter(|minion| is(minion.presence))
+        .filter(|minion| predicate(minion.presence))
         .map(|minion| minion.id.to_string())
         .collect()
 }
 
-/// Minions by what their version means beside this program's.
+/// Builds the result of `manage.versions`, which groups the minions by whether they run this
+/// program's version, run another version, or are offline.
 fn versions(minions: &[&MinionView]) -> Value {
-    let own = env!("CARGO_PKG_VERSION");
-    let mut out = Map::new();
-    out.insert("Master".into(), own.into());
+    let own_version = env!("CARGO_PKG_VERSION");
+    let mut groups = Map::new();
+    groups.insert("Master".into(), own_version.into());
 
     for minion in minions {
         let heading = match (&minion.version, minion.presence) {
-            (Some(version), Presence::Connected) if version == own => "Up to date",
+            (Some(version), Presence::Connected) if version == own_version => "Up to date",
             (Some(_), Presence::Connected) => "Other version",
             _ => "Minion offline",
         };
@@ -82,39 +88,42 @@ fn versions(minions: &[&MinionView]) -> Value {
             ("Minion offline", _) | (_, None) => Value::Null,
             (_, Some(version)) => version.as_str().into(),
         };
-        let group = out.entry(heading).or_insert_with(|| json!({}));
+        let group = groups.entry(heading).or_insert_with(|| json!({}));
         if let Value::Object(group) = group {
             group.insert(minion.id.to_string(), entry);
         }
     }
 
-    out.into()
+    groups.into()
 }
 
-/// `mine.get TARGET FUNCTION`.
-pub async fn mine(mut given: Given, session: &mut Session) -> Result<(Value, u8), CliError> {
-    let target = given.need("tgt")?;
-    let function = given.need("fun")?;
-    let kind = given.take("tgt_type").unwrap_or_else(|| "glob".into());
-    given.end()?;
-    let named =
+/// Executes `mine.get TARGET FUNCTION`. Returns the mine data by minion, and the exit code, which
+/// is `EXIT_NO_MATCH` if there is no data.
+///
+/// Fails if the arguments are invalid or a request to the masters fails.
+pub async fn mine(mut arguments: Given, session: &mut Session) -> Result<(Value, u8), CliError> {
+    let target = arguments.need("tgt")?;
+    let function = arguments.need("fun")?;
+    let kind = arguments.take("tgt_type").unwrap_or_else(|| "glob".into());
+    arguments.end()?;
+
+    let typed_target =
         Target { kind: TargetKind::named(&kind).unwrap_or_default(), expression: target.clone() };
+
+    // The API's name for Salt's `pcre` is `regex`.
     let kind = match kind.as_str() {
         "pcre" => "regex",
         other => other,
     };
     let parameters = query(&[("kind", kind), ("target", &target), ("function", &function)]);
-    let answer = session.client.get("/v1/mine", &parameters).await?;
+    let response = session.client.get("/v1/mine", &parameters).await?;
 
-    let entries: Vec<MineEntry> = session.fresh(answer)?;
-    let code = lookup::report_unmatched(&lookup::unmatched(&named, session).await?, session)?;
+    let entries: Vec<MineEntry> = session.fresh(response)?;
+    let code =
+        lookup::report_unmatched(&lookup::unmatched(&typed_target, session).await?, session)?;
     let code = if entries.is_empty() { EXIT_NO_MATCH } else { code };
-    Ok((
-        entries
-            .into_iter()
-            .map(|entry| (entry.minion.to_string(), entry.value))
-            .collect::<Map>()
-            .into(),
-        code,
-    ))
+
+    let by_minion: Map =
+        entries.into_iter().map(|entry| (entry.minion.to_string(), entry.value)).collect();
+    Ok((by_minion.into(), code))
 }

@@ -1,6 +1,7 @@
-//! `salt-run RUNNER …`: the runners that are about masters, jobs and presence.
+//! The `salt-run` command: Salt's runners for masters, jobs, files, pillar and minion presence.
 //!
-//! [`RUNNERS`] is the only list of them: what it does not name is refused, with the list.
+//! A runner is executed here, in the client, by calling a master's HTTP API. [`RUNNERS`] lists all
+//! supported runners. Any other name is a usage error that points to this list.
 
 mod cluster;
 mod event;
@@ -15,7 +16,7 @@ use saltern_wire::catalog::ANY_TEXT;
 use saltern_wire::function::Invocation;
 use saltern_wire::{Map, Value};
 
-/// Salt's flags that mean nothing here.
+/// The flags of Salt's `salt-run` that are not supported, each with a hint for the user.
 pub const REFUSED: &[UnsupportedFlag] = &[
     UnsupportedFlag { flags: &["--async"], instead: "runners here only read, and answer at once" },
     UnsupportedFlag { flags: &["--skip-grains"], instead: "a master has no grains" },
@@ -29,7 +30,7 @@ pub const REFUSED: &[UnsupportedFlag] = &[
     },
 ];
 
-/// Every runner, and what it gives.
+/// The name of every supported runner, with its description for `--help`.
 pub const RUNNERS: &[(&str, &str)] = &[
     ("cluster.members", "who leads, who votes"),
     ("cluster.ring_info", "which masters there are; there is no ring"),
@@ -68,7 +69,7 @@ pub const RUNNERS: &[(&str, &str)] = &[
     ("state.event", "[TAG] [count=N] [pretty=True]: events as they happen"),
 ];
 
-/// What the program takes.
+/// The command-line arguments of `salt-run`.
 #[derive(Debug, Clone, clap::Parser)]
 #[command(
     name = "salt-run",
@@ -78,15 +79,15 @@ pub const RUNNERS: &[(&str, &str)] = &[
     after_help = runners()
 )]
 pub struct Arguments {
-    /// What to run: module.function
+    /// The runner to execute, as module.function
     #[arg(value_name = "runner")]
     function: String,
-    /// Its arguments; NAME=VALUE passes one by name
+    /// Arguments for the runner; NAME=VALUE passes an argument by name
     arguments: Vec<String>,
-    /// Taken for the sake of scripts: a runner answers at once
+    /// Ignored, since runners respond immediately; accepted so that existing scripts work
     #[arg(short, long, value_name = "TIMEOUT")]
     timeout: Option<u64>,
-    /// Print nothing but the result: the default
+    /// Print only the result (this is the default)
     #[arg(long)]
     quiet: bool,
     #[command(flatten)]
@@ -99,6 +100,7 @@ impl AsRef<Common> for Arguments {
     }
 }
 
+/// Returns the end of the `--help` text: the list of runners and an example.
 fn runners() -> String {
     let width = RUNNERS.iter().map(|(name, _)| name.len()).max().unwrap_or_default();
     let lines = RUNNERS
@@ -108,7 +110,8 @@ fn runners() -> String {
     format!("Runners:\n{lines}\nExample:\n  salt-run jobs.lookup_jid 20261123000630290107")
 }
 
-/// A runner's arguments, taken one by one: what is left over was not understood.
+/// The arguments passed to a runner. The runner removes each argument that it understands, and any
+/// that remain are reported as a usage error.
 struct Given {
     runner: String,
     positional: std::collections::VecDeque<Value>,
@@ -116,89 +119,97 @@ struct Given {
 }
 
 impl Given {
-    /// The next one by position, or the one with this name, as text.
+    /// Removes the keyword argument `name`, or else the next positional argument, and returns it as
+    /// text. Returns `None` if there is neither.
     fn take(&mut self, name: &str) -> Option<String> {
         let value = self.keywords.shift_remove(name).or_else(|| self.positional.pop_front())?;
         Some(value.as_str().map_or_else(|| value.to_string(), str::to_owned))
     }
 
-    /// The one with this name, as text.
+    /// Removes the keyword argument `name` and returns it as text, or `None` if it was not passed.
     fn named(&mut self, name: &str) -> Option<String> {
         let value = self.keywords.shift_remove(name)?;
         Some(value.as_str().map_or_else(|| value.to_string(), str::to_owned))
     }
 
-    /// As [`Self::take`]; without it the command is wrong.
+    /// Removes the keyword argument `name`, or else the next positional argument, and returns it as
+    /// text. Fails with a usage error if there is neither.
     fn need(&mut self, name: &str) -> Result<String, CliError> {
-        let missing = || {
+        self.take(name).ok_or_else(|| {
             CliError::Usage(format!(
                 "{} needs {name}: salt-run {} {name}=…",
                 self.runner, self.runner
             ))
-        };
-
-        let missing = missing();
-        self.take(name).ok_or(missing)
+        })
     }
 
-    /// A number with this name.
+    /// Removes the keyword argument `name` and parses it as a number. Returns `None` if it was not
+    /// passed, and fails with a usage error if it is not a number.
     fn number(&mut self, name: &str) -> Result<Option<u64>, CliError> {
         let Some(text) = self.named(name) else { return Ok(None) };
         let wrong = || CliError::Usage(format!("{}: {name}={text} is not a number", self.runner));
         text.parse().map(Some).map_err(|_| wrong())
     }
 
-    /// Refuses arguments that the runner did not take.
+    /// Fails with a usage error if any keyword or string arguments remain that the runner did not
+    /// take.
     fn end(self) -> Result<(), CliError> {
-        let left = self
+        let unused = self
             .positional
             .iter()
             .filter_map(Value::as_str)
             .map(str::to_owned)
             .chain(self.keywords.keys().cloned());
-        let left: Vec<String> = left.collect();
-        if left.is_empty() {
+        let unused: Vec<String> = unused.collect();
+        if unused.is_empty() {
             return Ok(());
         }
 
         Err(CliError::Usage(format!(
             "{} does not take {}; salt-run --help lists what it takes",
             self.runner,
-            left.join(", ")
+            unused.join(", ")
         )))
     }
 }
 
-/// Carries it out.
+/// Executes the runner named in `arguments`, prints its result and returns the exit code.
+///
+/// Fails if the runner is unknown, its arguments are invalid, a request to the masters fails, or
+/// the output cannot be written.
 pub async fn run(arguments: Arguments, session: &mut Session) -> Result<u8, CliError> {
-    let read = Invocation::split(&arguments.function, ANY_TEXT, &arguments.arguments);
-    let read = read.map_err(|error| CliError::Usage(error.to_string()))?;
+    let invocation = Invocation::split(&arguments.function, ANY_TEXT, &arguments.arguments);
+    let invocation = invocation.map_err(|error| CliError::Usage(error.to_string()))?;
     let runner = arguments.function.clone();
     if !RUNNERS.iter().any(|(name, _)| *name == runner) {
         let message = format!("'{runner}' is not available; salt-run --help lists what is");
         return Err(CliError::Usage(message));
     }
 
-    let given = Given {
+    let runner_arguments = Given {
         runner: runner.clone(),
-        positional: read.arguments.into(),
-        keywords: read.keywords,
+        positional: invocation.arguments.into(),
+        keywords: invocation.keywords,
     };
+
+    // `state.event` prints a stream of events instead of a single result.
     if runner == "state.event" {
-        return event::run(given, arguments.common.form(), session).await;
+        return event::run(runner_arguments, arguments.common.form(), session).await;
     }
 
     let (value, code) = match runner.split_once('.') {
-        Some(("cluster", verb)) => cluster::run(verb, given, session).await?,
-        Some(("fileserver" | "git_pillar", verb)) => fileserver::run(verb, given, session).await?,
-        Some(("manage", verb)) => manage::run(verb, given, session).await?,
-        Some(("mine", _)) => manage::mine(given, session).await?,
-        Some(("pillar", _)) => pillar::show(given, session).await?,
-        Some((_, verb)) => jobs::run(verb, given, session).await?,
+        Some(("cluster", verb)) => cluster::run(verb, runner_arguments, session).await?,
+        Some(("fileserver" | "git_pillar", verb)) => {
+            fileserver::run(verb, runner_arguments, session).await?
+        }
+        Some(("manage", verb)) => manage::run(verb, runner_arguments, session).await?,
+        Some(("mine", _)) => manage::mine(runner_arguments, session).await?,
+        Some(("pillar", _)) => pillar::show(runner_arguments, session).await?,
+        Some((_, verb)) => jobs::run(verb, runner_arguments, session).await?,
         None => (Value::Null, 0),
     };
 
-    // Salt prints nothing at all for an empty result, in its nested form.
+    // Like Salt's `nested` outputter, print nothing at all for an empty result.
     let form = arguments.common.form();
     let empty =
         value.as_object().is_some_and(Map::is_empty) || value.as_array().is_some_and(Vec::is_empty);

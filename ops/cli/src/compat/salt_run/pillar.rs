@@ -1,4 +1,4 @@
-//! `pillar.show_pillar`.
+//! The `pillar.show_pillar` runner.
 
 use super::Given;
 use crate::cli::{CliError, Session};
@@ -6,12 +6,15 @@ use saltern_client::{query, segment};
 use saltern_wire::Value;
 use saltern_wire::pillar::PillarView;
 
-/// The value of the runner, and the exit code.
-pub async fn show(mut given: Given, session: &mut Session) -> Result<(Value, u8), CliError> {
-    let path = format!("/v1/minions/{}/pillar", segment(&given.need("minion")?));
+/// Executes `pillar.show_pillar`. Returns the minion's pillar, with secrets masked, and the exit
+/// code.
+///
+/// Fails if the arguments are invalid or the pillar cannot be read.
+pub async fn show(mut arguments: Given, session: &mut Session) -> Result<(Value, u8), CliError> {
+    let path = format!("/v1/minions/{}/pillar", segment(&arguments.need("minion")?));
     let parameters =
-        given.named("pillarenv").map(|name| query(&[("pillarenv", &name)])).unwrap_or_default();
-    given.end()?;
-    let answer = session.client.get::<PillarView>(&path, &parameters).await?;
-    Ok((session.fresh(answer)?.value, 0))
+        arguments.named("pillarenv").map(|name| query(&[("pillarenv", &name)])).unwrap_or_default();
+    arguments.end()?;
+    let response = session.client.get::<PillarView>(&path, &parameters).await?;
+    Ok((session.fresh(response)?.value, 0))
 }

@@ -1,4 +1,4 @@
-//! What needs root and mounts of its own.
+//! Tests that need root privileges and their own mount namespace.
 
 use crate::migration::site::{PYTHON_TREE, Site};
 
@@ -24,12 +24,15 @@ check: [cmd.run: test -e TMP/kept -a ! -e TMP/made]
 
 #[test]
 fn the_bridge_works_under_the_shipped_units() {
-    let site = Site::new("", PYTHON_TREE);
-    site.write(include_str!("../../trees/masters.txt"));
+    let sandbox = Site::new("", PYTHON_TREE);
+    sandbox.write(include_str!("../../trees/masters.txt"));
+
+    // Run `unit.sh` in a throwaway machine into which the units, the programs, Salt and Python are
+    // mounted.
     let line = r#"python=$($root/jepsen/salt/setup)
         rocksdb=$(ldd $(which saltern-master) | grep -oP '\S+(?=/librocksdb)' || true)
         TMPDIR=/tmp $root/jepsen/salt/machine -p git -x . -m $PWD:/opt/site -m $root/ops/deploy/systemd:/opt/units -m $root/ops/cli/tests/trees:/opt/test \
             -m $(dirname $(which saltern)):/opt/programs ${rocksdb:+-m $rocksdb:/opt/libraries} -m ${python%/bin/*}:/opt/salt \
             -m $($python -c 'import sys; print(sys.base_prefix)'):/opt/python bash /opt/test/unit.sh $PWD"#;
-    site.says(&format!("root=$(realpath {}/../..); {line}", env!("CARGO_MANIFEST_DIR")), 0, &[]);
+    sandbox.says(&format!("root=$(realpath {}/../..); {line}", env!("CARGO_MANIFEST_DIR")), 0, &[]);
 }

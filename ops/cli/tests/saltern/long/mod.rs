@@ -1,5 +1,5 @@
-//! Tests that need stock Salt or a throwaway machine. `ops/test --all` runs all of them, and
-//! `ops/test` chooses among those in `jepsen/optional-tests.txt`.
+//! Slow tests that need stock Salt or a throwaway machine. `ops/test --all` runs all of them. Plain
+//! `ops/test` runs a selection of those listed in `jepsen/optional-tests.txt`.
 
 mod bridge;
 mod machine;

@@ -1,5 +1,6 @@
-//! Coming from Salt, as far as no Salt is needed: refusals without the bridge, `assess`,
-//! `state test`, and what shadow mode forbids.
+//! Tests the support for migrating from Salt, as far as stock Salt is not needed: the errors for
+//! trees that need the bridge to Salt's Python, `saltern assess`, `saltern state test`, and the
+//! restrictions of shadow mode.
 
 pub mod site;
 
@@ -8,15 +9,17 @@ use std::io::{BufRead, BufReader, Write};
 
 #[test]
 fn without_the_bridge_all_that_needs_it_is_named_before_anything_runs() {
-    let site = Site::new("", PYTHON_TREE);
+    let sandbox = Site::new("", PYTHON_TREE);
+
+    // With the bridge off, every use of Python is reported with its file and line.
     let renderers = [
         "python.sls:1: the renderer 'py' is not built in; with `salt_bridge: true`",
         "objects.sls:1",
         "conf.sls:1",
     ];
-    site.says("salt-call state.apply", 1, &renderers);
+    sandbox.says("salt-call state.apply", 1, &renderers);
 
-    let parts = [
+    let expected = [
         "shop/map.jinja:1: the execution function 'shop.sign'",
         "shop/sign:2: the filter 'sorted_ignorecase'",
         "shop/init.sls:5: the state function 'till.present' of _states/till.py:1",
@@ -26,37 +29,41 @@ fn without_the_bridge_all_that_needs_it_is_named_before_anything_runs() {
         "_grains/rack.py:1: a module of grains",
     ];
 
-    site.says("salt-call state.apply shop", 1, &parts);
-    site.says("salt-call shop.is_open", 1, &["'shop.is_open' is not available"]);
-    site.says("salt-call saltutil.sync_all", 1, &["_modules/shop.py:1: Python is not built in"]);
-    site.says(
+    sandbox.says("salt-call state.apply shop", 1, &expected);
+    sandbox.says("salt-call shop.is_open", 1, &["'shop.is_open' is not available"]);
+    sandbox.says("salt-call saltutil.sync_all", 1, &["_modules/shop.py:1: Python is not built in"]);
+    sandbox.says(
         "salt-call saltutil.sync_sdb saltenv=base,dve",
         1,
         &["there is no environment 'dve'"],
     );
-    site.says("rm -r salt/_grains; echo 'salt_bridge: true' >> minion.yaml", 0, &[]);
+
+    // With the bridge on, a broken Python or unusable settings give errors that explain the cause.
+    sandbox.says("rm -r salt/_grains; echo 'salt_bridge: true' >> minion.yaml", 0, &[]);
 
     for (python, cause) in [("/absent", "No such file"), ("/bin/false", "ended without an answer")]
     {
-        site.says(
+        sandbox.says(
             &format!("SALTERN_MINION_SALT_PYTHON={python} salt-call state.apply shop"),
             1,
             &[cause, "set salt_python"],
         );
     }
 
-    site.says(
+    sandbox.says(
         "SALTERN_MINION_SALT_BRIDGE_MEMORY_MIB=1 salt-call test.ping",
         78,
         &["1 is too little for Python"],
     );
-    site.says(
+    sandbox.says(
         "SALTERN_MINION_STATE_ROOT=$PWD/tmp salt-call state.apply shop",
         1,
         &["instead of state_root"],
     );
-    site.says("salt-call state.low {}", 1, &["'state.low' is not available"]);
-    site.says("test ! -e out -a ! -e asked", 0, &[]);
+    sandbox.says("salt-call state.low {}", 1, &["'state.low' is not available"]);
+
+    // None of the failed commands ran a state.
+    sandbox.says("test ! -e out -a ! -e asked", 0, &[]);
 }
 
 #[test]
@@ -71,13 +78,13 @@ TMP/a: {file.managed: [source: salt://a, template: jinja]}
 -- salt/_modules/mine_own.py
 __virtualname__ = 'test'
 def ping(): pass";
-    let site = Site::new("salt_python: /absent", files);
-    site.says(
+    let sandbox = Site::new("salt_python: /absent", files);
+    sandbox.says(
         "salt-call state.apply a; SALTERN_MINION_SALT_BRIDGE=true salt-call state.apply a",
         0,
         &[],
     );
-    site.says("salt-call state.apply b", 1, &["_modules/mine_own.py:2: the tree's own version"]);
+    sandbox.says("salt-call state.apply b", 1, &["_modules/mine_own.py:2: the tree's own version"]);
 }
 
 #[test]
@@ -99,9 +106,9 @@ plain
 {{ salt['test.ping']() }}
 -- salt/_modules/test.py
 def ping(): pass";
-    let site = Site::new("", files);
+    let sandbox = Site::new("", files);
 
-    let parts = [
+    let expected = [
         "joined:1: the execution function 'shop.sign'",
         "own:1: the execution function 'test.ping'",
         "a.sls:4: the execution function 'test.ping'",
@@ -110,14 +117,18 @@ def ping(): pass";
         "a.sls:7: a source in swift://",
     ];
 
-    site.says("salt-call state.apply a", 1, &parts);
-    site.says("test ! -e first", 0, &[]);
+    // All six uses are reported before the first state creates its directory.
+    sandbox.says("salt-call state.apply a", 1, &expected);
+    sandbox.says("test ! -e first", 0, &[]);
 }
 
 #[test]
 fn an_assessment_names_every_place_and_ends_with_a_verdict() {
-    let site = Site::new("", PYTHON_TREE);
-    let parts = [
+    let sandbox = Site::new("", PYTHON_TREE);
+
+    // A tree with Python renderers cannot be fully assessed. Without these files it only needs the
+    // bridge.
+    let expected = [
         "file.directory             shop/init.sls:1",
         "(use labels)\n  pillar:top.sls:3: 'G@rack:r7' decides who gets rack",
         "came to\n  pillar:rack.sls:1: the renderer 'py'\n  shop/init.sls:19: \
@@ -127,14 +138,16 @@ fn an_assessment_names_every_place_and_ends_with_a_verdict() {
         "python.sls:1: only Salt renders it: --against-salt judges its states",
     ];
 
-    site.says("saltern assess salt --pillar-root pillar", 1, &parts);
-    site.says(
+    sandbox.says("saltern assess salt --pillar-root pillar", 1, &expected);
+    sandbox.says(
         "rm salt/*.sls; saltern assess salt --pillar-root pillar",
         0,
         &["Switch, with salt_bridge: true"],
     );
 
-    site.write(
+    // Add three small trees: one with only built-in features, one whose template runs a command,
+    // and one that needs Salt's daemons.
+    sandbox.write(
         "
 -- plain/top.sls
 base: {'*': [a]}
@@ -153,27 +166,34 @@ b: {module.run: [publish.publish: []]}
 -- daemons/_runners/x.py",
     );
 
-    site.says("saltern assess plain", 0, &["a.sls:1: parallel", "Switch: everything is built in."]);
-    site.says(
+    // The broken requisite in `plain` is found only with grains that reach its branch.
+    sandbox.says(
+        "saltern assess plain",
+        0,
+        &["a.sls:1: parallel", "Switch: everything is built in."],
+    );
+    sandbox.says(
         "saltern assess plain --grains grains.yaml",
         1,
         &["Refused\n  a.sls:3:", "Do not switch yet: 1 place"],
     );
-    site.says(
+    sandbox.says(
         "saltern assess asks",
         1,
         &["b.sls:1: cmd.run: it is not run here", "Run shadow mode before you switch"],
     );
-    let parts = [
+    let expected = [
         "'event.send' needs Salt's own daemons",
         "'publish.publish' is not available to states",
         "_runners are not loaded",
     ];
-    site.says("saltern assess daemons", 1, &parts);
-    site.says("saltern assess plain --grains minion.yaml", 64, &["'id' is no minion"]);
-    site.says("saltern assess tmp", 2, &["the tree has no SLS"]);
-    site.says("saltern assess absent", 66, &["absent: No such file"]);
-    site.says("test ! -e ran -a ! -e out -a ! -e data", 0, &[]);
+    sandbox.says("saltern assess daemons", 1, &expected);
+
+    // Invalid input has its own exit codes, and no assessment ran or wrote anything.
+    sandbox.says("saltern assess plain --grains minion.yaml", 64, &["'id' is no minion"]);
+    sandbox.says("saltern assess tmp", 2, &["the tree has no SLS"]);
+    sandbox.says("saltern assess absent", 66, &["absent: No such file"]);
+    sandbox.says("test ! -e ran -a ! -e out -a ! -e data", 0, &[]);
 }
 
 #[test]
@@ -203,38 +223,46 @@ b: {{ salt['user.list_users']() }}
 -- grains.yaml
 db-1: {}
 db-2: {}";
-    let site = Site::new("", files);
-    let parts = ["pip.list: it is not run here", "git.ls_remote: it is not run here"];
-    site.says("chmod +x hostile/pip; saltern assess hostile || test ! -e ran", 0, &parts);
 
-    let parts = [
+    // Templates in the tree cannot make `assess` start a program or contact a server.
+    let sandbox = Site::new("", files);
+    let expected = ["pip.list: it is not run here", "git.ls_remote: it is not run here"];
+    sandbox.says("chmod +x hostile/pip; saltern assess hostile || test ! -e ran", 0, &expected);
+
+    // Without grains the top file matches no minion. `assess` reports that and still checks each
+    // SLS.
+    let expected = [
         "top.sls:1: no highstate was compiled",
         "Refused\n  a.sls:2: state 'a': the state function 'event.send'",
         "pillar:a.sls:1: masters run file.file_exists only with `pillar_host_access: true`",
         "pillar:a.sls:2: the execution function 'user.list_users'",
     ];
 
-    site.says("saltern assess salt --pillar-root pillar", 1, &parts);
-    site.says(
+    sandbox.says("saltern assess salt --pillar-root pillar", 1, &expected);
+
+    // With grains, it also finds other environments and branches for particular minions.
+    sandbox.says(
         "saltern assess salt --grains grains.yaml",
         1,
         &["top.sls:2: the environment 'prod'", "a.sls:3: state 'b'"],
     );
-    site.says(
+    sandbox.says(
         "saltern assess salt --grains grains.yaml --saltenv prod",
         1,
         &["top.sls:2: No matching sls"],
     );
 }
 
-/// A web server that is not ready at the first request.
+/// Starts a web server that responds with 503 to its first connection and with 200 afterwards.
+/// Returns its port.
 fn slow_server() -> u16 {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
     let port = listener.local_addr().expect("bound").port();
     std::thread::spawn(move || {
         for (number, mut stream) in listener.incoming().flatten().enumerate() {
+            // Read the request up to the blank line after its headers.
             BufReader::new(&stream).lines().map_while(Result::ok).find(String::is_empty);
-            // `port.open` does not wait for an answer.
+            // Ignore write errors, because the `port.open` check disconnects without reading.
             let _ =
                 write!(stream, "HTTP/1.0 {} -\r\n\r\nhealthy", if number == 0 { 503 } else { 200 });
         }
@@ -271,30 +299,38 @@ rendre: {}
 -- salt/empty.test.yaml
 -- salt/alone.test.yaml
 render: {}";
-    let site = Site::new("", &files.replace("PORT", &slow_server().to_string()));
-    site.says(
+    let sandbox = Site::new("", &files.replace("PORT", &slow_server().to_string()));
+
+    // The good test passes. With `--render-only` it applies nothing.
+    sandbox.says(
         "saltern state test good --file-root salt --render-only; test ! -e conf",
         0,
         &["5 passed, 0 failed, 5 skipped"],
     );
-    site.says("cd salt; saltern state test good --here", 0, &["10 passed, 0 failed"]);
-    site.says(
+    sandbox.says("cd salt; saltern state test good --here", 0, &["10 passed, 0 failed"]);
+
+    // The bad test fails nine checks, which also appear in the JUnit report.
+    sandbox.says(
         "cd salt; saltern state test bad --here --junit ../report",
         1,
         &["2 passed, 9 failed", "bad.sls:1: true: Command"],
     );
-    site.says(
+    sandbox.says(
         "cat report",
         0,
         &["tests=\"11\" failures=\"9\"", "name=\"has &lt;other&gt;\"><failure"],
     );
-    let parts =
+
+    // Malformed, empty and orphaned test files fail, and so does a tree without tests.
+    let expected =
         ["unknown field `rendre`", "it expects nothing", "No matching sls", "0 passed, 4 failed"];
-    site.says("cd salt; saltern state test typo empty alone absent", 1, &parts);
-    site.says("cd tmp; saltern state test", 2, &["the tree has no test"]);
-    site.says("salt-call state.check good", 0, &["good/init.test.yaml: port.open"]);
-    site.says("echo drifted > conf; salt-call state.check good", 1, &["it returned 'drifted'"]);
-    site.says("salt-call state.check alone", 1, &["nothing was checked"]);
+    sandbox.says("cd salt; saltern state test typo empty alone absent", 1, &expected);
+    sandbox.says("cd tmp; saltern state test", 2, &["the tree has no test"]);
+
+    // `state.check` runs the same checks on a minion, and detects drift.
+    sandbox.says("salt-call state.check good", 0, &["good/init.test.yaml: port.open"]);
+    sandbox.says("echo drifted > conf; salt-call state.check good", 1, &["it returned 'drifted'"]);
+    sandbox.says("salt-call state.check alone", 1, &["nothing was checked"]);
 }
 
 #[test]
@@ -314,19 +350,19 @@ check: [cmd.run: {args: [cat TMP/port], equals: 80}]
 -- salt/slip.sls
 -- salt/slip.test.yml
 -- salt/compose.test.yml";
-    let site = Site::new("", files);
-    site.says(
+    let sandbox = Site::new("", files);
+    sandbox.says(
         "cd salt; saltern state test --here",
         1,
         &["slip.test.yml", "rename it", "3 passed, 1 failed"],
     );
-    site.says("salt-call state.check", 0, &["formula/init.test.yaml: cmd.run"]);
-    site.says("rm salt/role.sls; salt-call state.check", 1, &["No matching sls"]);
+    sandbox.says("salt-call state.check", 0, &["formula/init.test.yaml: cmd.run"]);
+    sandbox.says("rm salt/role.sls; salt-call state.check", 1, &["No matching sls"]);
 }
 
 #[test]
 fn a_shadow_only_looks() {
-    let site =
+    let sandbox =
         Site::new("shadow: true\nsalt_python: /bin/false", "\n-- salt/a.sls\nTMP/a: file.managed");
     for call in [
         "state.apply a",
@@ -336,18 +372,18 @@ fn a_shadow_only_looks() {
         "own.function",
         "pip.list bin_env=/bin/true",
     ] {
-        site.says(&format!("salt-call {call}"), 1, &["this minion only looks"]);
+        sandbox.says(&format!("salt-call {call}"), 1, &["this minion only looks"]);
     }
 
-    site.says(
+    sandbox.says(
         "salt-call state.apply a test=True; salt-call test.ping; test ! -e a",
         0,
         &["Result: None"],
     );
-    site.says(
+    sandbox.says(
         "saltern state test --here",
         78,
         &["--here would change a host whose minion has `shadow: true`"],
     );
-    site.says("salt-call state.shadow a", 1, &["stock Salt gave no states"]);
+    sandbox.says("salt-call state.shadow a", 1, &["stock Salt gave no states"]);
 }

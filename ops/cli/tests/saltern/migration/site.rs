@@ -1,5 +1,5 @@
-//! A directory with trees and a minion's configuration, in which lines of the shell run the
-//! programs as they are built.
+//! A sandbox for migration tests: a temporary directory with state trees and a minion's
+//! configuration, in which shell lines run the compiled programs.
 
 use saltern_lab::fleet::binaries::Binaries;
 use serde_json::Value;
@@ -7,39 +7,46 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
+/// A state tree that uses custom Python modules and renderers, as an archive for `Sandbox::write`.
+/// A state tree that uses custom Python modules and renderers, in the format that `write` takes.
 pub const PYTHON_TREE: &str = include_str!("../../trees/python.txt");
 
+/// The minion settings that Saltern and stock Salt share: the id, and local file and pillar roots.
 const ROOTS: &str = "id: web-1\n\
                      file_client: local\n\
                      file_roots: {base: [TMP/salt]}\n\
                      pillar_roots: {base: [TMP/pillar]}";
 
+/// A temporary directory that is set up as a masterless minion. It is deleted when dropped.
 pub struct Site(tempfile::TempDir);
 
 impl Site {
-    /// `stock/` is the configuration of a stock minion with the same trees.
+    /// Creates a sandbox that contains `files` (in the format that `write` takes) and a
+    /// `minion.yaml` with the extra `settings`. The subdirectory `stock/` configures a stock Salt
+    /// minion with the same trees.
     pub fn new(settings: &str, files: &str) -> Self {
-        let site = Self(tempfile::tempdir().expect("a directory"));
-        site.write(&format!("\n-- minion.yaml\n{ROOTS}\ndata_dir: TMP/data\n{settings}"));
-        site.write(&format!(
+        let sandbox = Self(tempfile::tempdir().expect("a directory"));
+        sandbox.write(&format!("\n-- minion.yaml\n{ROOTS}\ndata_dir: TMP/data\n{settings}"));
+        sandbox.write(&format!(
             "\n-- stock/minion\n{ROOTS}\nroot_dir: TMP/stock\nenable_fqdns_grains: false"
         ));
-        site.write(files);
+        sandbox.write(files);
 
-        site.says(
+        sandbox.says(
             "mkdir -p tmp bin && ln -s $(which saltern) bin/salt-call && \
              echo \"user: $(id -un)\" >> stock/minion",
             0,
             &[],
         );
-        site
+        sandbox
     }
 
     pub fn path(&self) -> &Path {
         self.0.path()
     }
 
-    /// Each line `-- PATH` begins a file, in which `TMP` stands for the directory.
+    /// Writes several files into the sandbox. In `files`, a line `-- PATH` begins a new file, and
+    /// `TMP` is replaced with the sandbox's path.
     pub fn write(&self, files: &str) {
         for file in files.replace("TMP", &self.path().to_string_lossy()).split("\n-- ").skip(1) {
             let (name, text) = file.split_once('\n').unwrap_or((file, ""));
@@ -49,10 +56,14 @@ impl Site {
         }
     }
 
-    /// Expects an exit code, and these parts in what is printed. Gives stdout, with `TMP` for the
-    /// directory.
+    /// Runs the shell `line` in the sandbox, and asserts that it exits with `code` and that stdout
+    /// or stderr contains each of `expected`. Returns stdout. In all output, the sandbox's path is
+    /// replaced with `TMP`.
+    ///
+    /// The line runs under `bash -e`. It can use `soon COMMAND`, which retries a command for two
+    /// minutes.
     #[track_caller]
-    pub fn says(&self, line: &str, code: i32, parts: &[&str]) -> String {
+    pub fn says(&self, line: &str, code: i32, expected: &[&str]) -> String {
         let programs = Binaries::find().expect("built").cli.with_file_name("");
         let prelude = "export PATH=$PWD/bin:$0:$PATH TMPDIR=$PWD/tmp SALTERN_MINION_CONFIG=$PWD/minion.yaml NO_COLOR=1
             soon() { for _ in $(seq 1200); do \"$@\" && return; sleep 0.1; done; false; }";
@@ -63,11 +74,12 @@ impl Site {
             .current_dir(self.path())
             .output()
             .expect("runs");
+
         let [out, err] = [&output.stdout, &output.stderr].map(|bytes| {
             String::from_utf8_lossy(bytes).replace(&*self.path().to_string_lossy(), "TMP")
         });
         let missing: Vec<_> =
-            parts.iter().filter(|part| !out.contains(**part) && !err.contains(**part)).collect();
+            expected.iter().filter(|part| !out.contains(**part) && !err.contains(**part)).collect();
         assert!(
             output.status.code() == Some(code) && missing.is_empty(),
             "{line}: {}, without {missing:#?}\n{out}\n{err}",
@@ -76,7 +88,8 @@ impl Site {
         out
     }
 
-    /// The states of a run that is printed as JSON, in order.
+    /// Runs the `salt-call` command `line` with JSON output and asserts its exit `code`. Returns
+    /// the results of its states in the order in which they ran.
     #[track_caller]
     pub fn states(&self, line: &str, code: i32) -> Vec<Value> {
         let printed: Value =

@@ -1,6 +1,16 @@
-//! The command line against a real cluster: every read fits its schema, Salt's programs work by
-//! their names, a job's history is told of every minion, the doctor finds a healthy cluster healthy
-//! and a maimed one maimed, a bundle holds no secret, and what README and runbooks say can be done.
+//! Tests the command line against a cluster of real processes.
+//!
+//! One test starts the cluster and runs all checks on it in sequence:
+//!
+//! - The output of every command matches its JSON schema.
+//! - API errors explain the problem and the fix.
+//! - The Salt-compatible programs work under their usual names.
+//! - A debug bundle contains no secrets.
+//! - The commands in the runbooks work.
+//! - A job's history follows a minion that goes offline and comes back.
+//! - `saltern doctor` detects a dead master.
+//!
+//! The `readme` module separately runs the quickstart guide.
 
 mod readme;
 mod refusals;
@@ -15,20 +25,28 @@ use std::path::Path;
 use std::process::{Command, Output};
 use std::time::Duration;
 
-/// How often anything is looked at before it counts as lost, a pause apart: minutes, on a busy
-/// machine.
+/// The maximum number of times that a condition is polled before the test fails. Together with the
+/// pause between polls this allows two minutes or more, for a busy machine.
 const LOOKS_MAX: usize = 600;
 
-/// The pause.
+/// The pause between two polls of a condition.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// A cluster of real processes.
+/// Blocks the test's thread for the pause between two polls.
+#[expect(clippy::disallowed_methods, reason = "the test polls real processes in real time")]
+fn pause_between_polls() {
+    std::thread::sleep(PAUSE);
+}
+
+/// A cluster of real master and minion processes in a temporary directory.
 struct World {
     cluster: Cluster,
     _dir: tempfile::TempDir,
 }
 
 impl World {
+    /// Starts a cluster with the given numbers of masters and minions, in the regions eu, us and
+    /// ap.
     async fn up(masters: usize, minions: usize) -> anyhow::Result<Self> {
         let dir = tempfile::Builder::new().prefix("saltern-test-").tempdir()?;
         let regions = ["eu", "us", "ap"].map(str::to_owned).to_vec();
@@ -38,15 +56,15 @@ impl World {
         Ok(Self { cluster, _dir: dir })
     }
 
-    /// Runs `saltern` with its API at the first master.
-    fn saltern(&self, words: &[&str]) -> anyhow::Result<Output> {
+    /// Runs `saltern` with `arguments` against the first master, and returns its output.
+    fn saltern(&self, arguments: &[&str]) -> anyhow::Result<Output> {
         let server = format!("unix://{}", self.cluster.fleet.masters[0].socket().display());
         let mut command = Command::new(&self.cluster.fleet.binaries().cli);
-        Ok(command.args(words).env("SALTERN_SERVER", server).env("NO_COLOR", "1").output()?)
+        Ok(command.args(arguments).env("SALTERN_SERVER", server).env("NO_COLOR", "1").output()?)
     }
 }
 
-/// What a command printed, both streams, for messages.
+/// Formats a command's exit code, stdout and stderr for assertion messages.
 fn said(output: &Output) -> String {
     let out = String::from_utf8_lossy(&output.stdout);
     let err = String::from_utf8_lossy(&output.stderr);
@@ -55,23 +73,24 @@ fn said(output: &Output) -> String {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_engineer_who_knows_salt_is_at_home() -> anyhow::Result<()> {
-    let mut world = World::up(3, 2).await?;
-    let jid = reads_fit_their_schemas(&world)?;
-    refusals::what_is_wrong_is_refused_with_what_it_is_and_what_to_do(&world, &jid)?;
-    salts_programs_work_by_their_names(&world)?;
-    a_bundle_holds_no_secret(&world)?;
-    runbooks::what_the_pages_say_can_be_done(&world, &jid)?;
-    a_history_goes_on_while_a_minion_is_away(&mut world)?;
-    the_doctor_finds_what_was_done(&mut world, &jid)?;
-    runbooks::a_lost_master_is_replaced_by_the_runbook(&mut world)
+    let mut env = World::up(3, 2).await?;
+    let jid = reads_fit_their_schemas(&env)?;
+    refusals::what_is_wrong_is_refused_with_what_it_is_and_what_to_do(&env, &jid)?;
+    salts_programs_work_by_their_names(&env)?;
+    a_bundle_holds_no_secret(&env)?;
+    runbooks::what_the_pages_say_can_be_done(&env, &jid)?;
+    a_history_goes_on_while_a_minion_is_away(&mut env)?;
+    the_doctor_finds_what_was_done(&mut env, &jid)?;
+    runbooks::a_lost_master_is_replaced_by_the_runbook(&mut env)
 }
 
-/// Runs `saltern` and expects an exit code.
-fn run(world: &World, code: i32, words: &[&str]) -> anyhow::Result<Output> {
-    let output = world.saltern(words)?;
-    // What the doctor thinks of a machine that is busy with tests is its own affair.
-    if words[0] != "doctor" && output.status.code() != Some(code) {
-        bail!("saltern {}: not {code} but {}", words.join(" "), said(&output));
+/// Runs `saltern` against the test cluster and fails unless it exits with `code`. The exit code of
+/// `saltern doctor` is not checked.
+fn run(env: &World, code: i32, arguments: &[&str]) -> anyhow::Result<Output> {
+    let output = env.saltern(arguments)?;
+    // `doctor` may rightly complain about a machine that is busy with tests.
+    if arguments[0] != "doctor" && output.status.code() != Some(code) {
+        bail!("saltern {}: not {code} but {}", arguments.join(" "), said(&output));
     }
     Ok(output)
 }
@@ -80,30 +99,36 @@ fn json(output: &Output) -> anyhow::Result<Value> {
     serde_json::from_slice(&output.stdout).with_context(|| said(output))
 }
 
-/// Every read, in both of its forms for programs. Gives a job's id.
-fn reads_fit_their_schemas(world: &World) -> anyhow::Result<String> {
-    let dir = world.cluster.fleet.masters[0].dir.join("schema");
-    run(world, 0, &["schemas", &dir.display().to_string()])?;
-    let ran = json(&run(world, 0, &["run", "*", "test.arg", "5", "name=value", "-o", "json"])?)?;
-    let jid = ran["jid"].as_str().context("a jid")?.to_owned();
-    let bundle = world.cluster.fleet.masters[0].dir.join("bundle.tar");
+/// Checks that the `json` and `ndjson` output of each command matches its published schema, and
+/// that every schema is covered. Returns the jid of a job that it ran, for later checks.
+fn reads_fit_their_schemas(env: &World) -> anyhow::Result<String> {
+    let dir = env.cluster.fleet.masters[0].dir.join("schema");
+    run(env, 0, &["schemas", &dir.display().to_string()])?;
+
+    // Create something for every command to show: a job, a backup, an enrolment token, pillar
+    // files, drill reports and a state tree.
+    let job = json(&run(env, 0, &["run", "*", "test.arg", "5", "name=value", "-o", "json"])?)?;
+    let jid = job["jid"].as_str().context("a jid")?.to_owned();
+    let bundle = env.cluster.fleet.masters[0].dir.join("bundle.tar");
     let bundle = bundle.display().to_string();
-    let archive = world.cluster.fleet.masters[0].dir.join("archive").display().to_string();
-    run(world, 0, &["snapshot", "save", &archive])?;
-    let data = world.cluster.fleet.masters[0].data().display().to_string();
-    run(world, 0, &["enrolment", "token", "new-*"])?;
+    let archive = env.cluster.fleet.masters[0].dir.join("archive").display().to_string();
+    run(env, 0, &["snapshot", "save", &archive])?;
+    let data = env.cluster.fleet.masters[0].data().display().to_string();
+    run(env, 0, &["enrolment", "token", "new-*"])?;
     let pillar = tempfile::tempdir()?;
     std::fs::write(pillar.path().join("top.sls"), "base: {'*': [web]}")?;
     std::fs::write(pillar.path().join("web.sls"), "port: 80")?;
-    run(world, 0, &["files", "push", "--pillar", &pillar.path().display().to_string()])?;
-    let reports = a_drill_was_run(world, &dir)?;
-    let site = crate::migration::site::Site::new(
+    run(env, 0, &["files", "push", "--pillar", &pillar.path().display().to_string()])?;
+    let reports = a_drill_was_run(env, &dir)?;
+    let sandbox = crate::migration::site::Site::new(
         "",
         "\n-- salt/a.sls\na: lvm.vg_present\n-- salt/b.sls\n-- salt/b.test.yaml\nrender: {}",
     );
 
-    let states = site.path().join("salt").display().to_string();
-    let reads: Vec<(&str, Vec<&str>)> = vec![
+    let states = sandbox.path().join("salt").display().to_string();
+
+    // Each entry is the name of a schema and a command whose output must match it.
+    let commands: Vec<(&str, Vec<&str>)> = vec![
         ("run", vec!["run", "*", "test.ping"]),
         ("plan", vec!["plan", "*", "absent"]),
         ("enrolment-list", vec!["enrolment", "list"]),
@@ -148,65 +173,71 @@ fn reads_fit_their_schemas(world: &World) -> anyhow::Result<String> {
         ("debug-bundle", vec!["debug", "bundle", &bundle, "--data-dir", &data]),
     ];
 
-    // An empty mine is an answer as well, with its own exit code.
+    // Some commands print a valid document but exit with another code than 0. The plan is for a
+    // missing SLS, and the mine is empty.
     let code = |name: &str| match name {
         "plan" => 1,
         "mine-get" => 2,
-        // Drills are not allowed here, and the plan says so.
+        // Drills are disabled on this cluster, and the plan reports that.
         "drill-plan" => 2,
         _ => 0,
     };
 
-    for (name, words) in &reads {
+    for (name, arguments) in &commands {
         let schema = dir.join(format!("{name}.json"));
         let document =
-            json(&run(world, code(name), &[words.as_slice(), &["-o", "json"]].concat())?)?;
+            json(&run(env, code(name), &[arguments.as_slice(), &["-o", "json"]].concat())?)?;
         schema::fit(&schema, &[document])?;
         if *name == "debug-bundle" {
             continue;
         }
 
-        let line = dir.join(format!("{name}.line.json"));
-        let line = if line.exists() { line } else { schema };
-        let output = run(world, code(name), &[words.as_slice(), &["-o", "ndjson"]].concat())?;
+        // A command has a separate schema for `ndjson` if its lines differ from its document.
+        let line_schema = dir.join(format!("{name}.line.json"));
+        let line_schema = if line_schema.exists() { line_schema } else { schema };
+        let output = run(env, code(name), &[arguments.as_slice(), &["-o", "ndjson"]].concat())?;
         let lines = String::from_utf8(output.stdout)?;
         schema::fit(
-            &line,
+            &line_schema,
             &lines.lines().map(serde_json::from_str).collect::<Result<Vec<_>, _>>()?,
         )?;
 
-        // The other two forms of the same answer.
-        run(world, code(name), &[words.as_slice(), &["-o", "yaml"]].concat())?;
-        run(world, code(name), &[words.as_slice(), &["-o", "table"]].concat())?;
+        // The other two formats have no schema, but must work too.
+        run(env, code(name), &[arguments.as_slice(), &["-o", "yaml"]].concat())?;
+        run(env, code(name), &[arguments.as_slice(), &["-o", "table"]].concat())?;
     }
 
+    // Every published schema must have been used.
     for schema in std::fs::read_dir(&dir)?.collect::<Result<Vec<_>, _>>()? {
         let name = schema.file_name().to_string_lossy().into_owned();
-        let is_read = reads.iter().any(|(read, _)| name.split('.').next() == Some(read));
-        anyhow::ensure!(is_read, "no answer was held against {name}");
+        let is_covered =
+            commands.iter().any(|(command, _)| name.split('.').next() == Some(command));
+        anyhow::ensure!(is_covered, "no answer was held against {name}");
     }
 
-    let stamped = json(&run(world, 0, &["key", "list", "-o", "json", "--as-of"])?)?;
+    // `--as-of` wraps the document in its revision.
+    let stamped = json(&run(env, 0, &["key", "list", "-o", "json", "--as-of"])?)?;
     assert!(stamped["revision"].is_u64() && stamped["value"].is_array(), "{stamped:#}");
     Ok(jid)
 }
 
-/// A drill with everything in it that a report can tell of, short, and twice: the second one is
-/// compared with the first. Gives the directory of its reports.
-fn a_drill_was_run(world: &World, schemas: &Path) -> anyhow::Result<String> {
-    let dir = &world.cluster.fleet.masters[0].dir;
+/// Runs a short drill that fills every section of a report, and checks the report against its
+/// schema in `schemas`. The drill runs twice, because only the second report is compared with a
+/// previous one. Returns the directory that holds the reports.
+fn a_drill_was_run(env: &World, schemas: &Path) -> anyhow::Result<String> {
+    let dir = &env.cluster.fleet.masters[0].dir;
     let scenario = dir.join("short.yaml");
     let reports = dir.join("reports").display().to_string();
     std::fs::write(&scenario, SHORT_DRILL)?;
     let scenario = scenario.display().to_string();
-    let servers = world.cluster.fleet.server_list();
-    let status = json(&run(world, 0, &["cluster", "status", "-o", "json"])?)?;
+    let servers = env.cluster.fleet.server_list();
+    let status = json(&run(env, 0, &["cluster", "status", "-o", "json"])?)?;
     let cluster = status["cluster"].as_str().context("a cluster")?;
-    run(world, 0, &["config", "set", "drills_allowed", "true"])?;
+    run(env, 0, &["config", "set", "drills_allowed", "true"])?;
 
     let schema = schemas.join("drill-run.json");
-    for place in 0..2 {
-        let words = [
+    for round in 0..2 {
+        let arguments = [
             "--server",
             &servers,
             "drill",
@@ -218,21 +249,26 @@ fn a_drill_was_run(world: &World, schemas: &Path) -> anyhow::Result<String> {
             "minion-2",
         ];
 
-        let report =
-            json(&run(world, 0, &[&words[..], &["--reports", &reports, "-o", "json"]].concat())?)?;
+        let report = json(&run(
+            env,
+            0,
+            &[&arguments[..], &["--reports", &reports, "-o", "json"]].concat(),
+        )?)?;
         schema::fit(&schema, std::slice::from_ref(&report))?;
-        let whole = ["forecast", "previous"].map(|part| report[part].is_object());
+
+        // Both reports have a forecast, but only the second has a previous run.
+        let has_sections = ["forecast", "previous"].map(|section| report[section].is_object());
         anyhow::ensure!(
-            whole == [true, place == 1] && report["findings"]["revoked_ms"].is_u64(),
+            has_sections == [true, round == 1] && report["findings"]["revoked_ms"].is_u64(),
             "{report:#}"
         );
     }
 
-    run(world, 0, &["config", "set", "drills_allowed", "false"])?;
+    run(env, 0, &["config", "set", "drills_allowed", "false"])?;
     Ok(reports)
 }
 
-/// How long things take is not what is tested.
+/// A short drill scenario. Its objectives are generous, because the test does not check timing.
 const SHORT_DRILL: &str = "\
 id: short
 title: A follower crashes while a key is revoked
@@ -246,88 +282,100 @@ abort: { error_s: 60, free_space_percent_min: 0 }
 recovery_s: 120
 ";
 
-/// Runs a program of Salt's by its name.
-fn salt(world: &World, words: &[&str]) -> anyhow::Result<Output> {
-    let master = &world.cluster.fleet.masters[0];
-    let program = master.dir.join(words[0]);
+/// Runs the Salt-compatible program named `arguments[0]`, such as `salt-key`, against the first
+/// master. The name is a symlink to `saltern`.
+fn salt(env: &World, arguments: &[&str]) -> anyhow::Result<Output> {
+    let master = &env.cluster.fleet.masters[0];
+    let program = master.dir.join(arguments[0]);
     if !program.exists() {
-        std::os::unix::fs::symlink(&world.cluster.fleet.binaries().cli, &program)?;
+        std::os::unix::fs::symlink(&env.cluster.fleet.binaries().cli, &program)?;
     }
     let server = format!("unix://{}", master.socket().display());
-    Ok(Command::new(program).args(&words[1..]).env("SALTERN_SERVER", server).output()?)
+    Ok(Command::new(program).args(&arguments[1..]).env("SALTERN_SERVER", server).output()?)
 }
 
-fn salts_programs_work_by_their_names(world: &World) -> anyhow::Result<()> {
-    let out = |words: &[&str], code: i32| -> anyhow::Result<String> {
-        let output = salt(world, words)?;
+/// Checks that `salt`, `salt-key`, `salt-run` and `salt-call` print Salt's output and exit codes on
+/// a real cluster.
+fn salts_programs_work_by_their_names(env: &World) -> anyhow::Result<()> {
+    let stdout_of = |arguments: &[&str], code: i32| -> anyhow::Result<String> {
+        let output = salt(env, arguments)?;
         if output.status.code() != Some(code) {
-            bail!("{}: not {code} but {}", words.join(" "), said(&output));
+            bail!("{}: not {code} but {}", arguments.join(" "), said(&output));
         }
         Ok(String::from_utf8(output.stdout)?)
     };
 
     let keys =
         "Accepted Keys:\nminion-1\nminion-2\nDenied Keys:\nUnaccepted Keys:\nRejected Keys:\n";
-    assert_eq!(out(&["salt-key", "-L"], 0)?, keys);
+    assert_eq!(stdout_of(&["salt-key", "-L"], 0)?, keys);
 
-    let both = "{\n    \"minion-1\": true,\n    \"minion-2\": true\n}\n";
-    assert_eq!(out(&["salt", "*", "test.ping", "-t", "60", "--static", "--out=json"], 0)?, both);
+    let both_returned = "{\n    \"minion-1\": true,\n    \"minion-2\": true\n}\n";
     assert_eq!(
-        out(&["salt", "-L", "minion-1", "test.ping", "-t", "60"], 0)?,
+        stdout_of(&["salt", "*", "test.ping", "-t", "60", "--static", "--out=json"], 0)?,
+        both_returned
+    );
+    assert_eq!(
+        stdout_of(&["salt", "-L", "minion-1", "test.ping", "-t", "60"], 0)?,
         "minion-1:\n    True\n"
     );
 
-    let failed = salt(world, &["salt", "minion-1", "cmd.run", "exit 3", "-t", "60"])?;
+    // A failing command exits with 1, and a target without matches with 2.
+    let failed = salt(env, &["salt", "minion-1", "cmd.run", "exit 3", "-t", "60"])?;
     assert!(
         failed.status.code() == Some(1) && said(&failed).contains("non-zero exit code"),
         "{}",
         said(&failed)
     );
-    out(&["salt", "absent", "test.ping"], 2)?;
+    stdout_of(&["salt", "absent", "test.ping"], 2)?;
 
-    let batch = out(&["salt", "-b", "1", "*", "test.ping", "-t", "60"], 0)?;
+    // A batch announces each minion before it prints that minion's return.
+    let batch = stdout_of(&["salt", "-b", "1", "*", "test.ping", "-t", "60"], 0)?;
     for minion in ["minion-1", "minion-2"] {
-        let turn =
+        let started_at =
             batch.find(&format!("Executing run on ['{minion}']")).with_context(|| batch.clone())?;
-        let back =
+        let returned_at =
             batch.find(&format!("\n{minion}:\n    True\n")).with_context(|| batch.clone())?;
-        assert!(turn < back, "{batch}");
+        assert!(started_at < returned_at, "{batch}");
     }
 
-    let sent = out(&["salt", "--async", "*", "test.ping"], 0)?;
+    // The returns of an asynchronous job can be looked up by its jid.
+    let sent = stdout_of(&["salt", "--async", "*", "test.ping"], 0)?;
     let jid = sent.trim().rsplit(' ').next().context("a jid")?.to_owned();
-    let returned = || out(&["salt-run", "jobs.lookup_jid", &jid, "--out=json"], 0);
-    let mut looks = 0;
-    while returned()? != both {
-        looks += 1;
-        anyhow::ensure!(looks < LOOKS_MAX, "{jid} was not returned");
-        std::thread::sleep(PAUSE);
+    let lookup = || stdout_of(&["salt-run", "jobs.lookup_jid", &jid, "--out=json"], 0);
+    let mut polls = 0;
+    while lookup()? != both_returned {
+        polls += 1;
+        anyhow::ensure!(polls < LOOKS_MAX, "{jid} was not returned");
+        pause_between_polls();
     }
 
     assert_eq!(
-        out(&["salt-run", "manage.status"], 0)?,
+        stdout_of(&["salt-run", "manage.status"], 0)?,
         "down:\nup:\n    - minion-1\n    - minion-2\n"
     );
     assert!(
-        out(&["salt-run", "jobs.list_jobs"], 0)?
+        stdout_of(&["salt-run", "jobs.list_jobs"], 0)?
             .contains(&format!("{jid}:\n    ----------\n    Arguments:\n"))
     );
-    assert!(out(&["salt-run", "cluster.members", "--out=txt"], 0)?.contains("voter_count: 3\n"));
+    assert!(
+        stdout_of(&["salt-run", "cluster.members", "--out=txt"], 0)?.contains("voter_count: 3\n")
+    );
     assert_eq!(
-        out(&["salt-call", "--local", "test.ping", "--out=json"], 0)?,
+        stdout_of(&["salt-call", "--local", "test.ping", "--out=json"], 0)?,
         "{\n    \"local\": true\n}\n"
     );
 
-    let denied = salt(world, &["salt-call", "no.such_fn"])?;
-    assert_eq!(denied.status.code(), Some(1), "{}", said(&denied));
-    assert_eq!(String::from_utf8(denied.stdout)?, "local:\n    'no.such_fn' is not available.\n");
+    // `salt-call` reports an unknown function as Salt does.
+    let unknown = salt(env, &["salt-call", "no.such_fn"])?;
+    assert_eq!(unknown.status.code(), Some(1), "{}", said(&unknown));
+    assert_eq!(String::from_utf8(unknown.stdout)?, "local:\n    'no.such_fn' is not available.\n");
     Ok(())
 }
 
-/// Nothing that opens anything is in a bundle: the files of this cluster's own secrets are looked
-/// for, in every way to write them.
-fn a_bundle_holds_no_secret(world: &World) -> anyhow::Result<()> {
-    let master = &world.cluster.fleet.masters[0];
+/// Checks that the debug bundle is complete and contains neither job arguments nor the first
+/// master's secrets, whether as plain text or in hexadecimal.
+fn a_bundle_holds_no_secret(env: &World) -> anyhow::Result<()> {
+    let master = &env.cluster.fleet.masters[0];
     let bundle = std::fs::read(master.dir.join("bundle.tar"))?;
     let text = String::from_utf8_lossy(&bundle);
     for part in [
@@ -348,10 +396,11 @@ fn a_bundle_holds_no_secret(world: &World) -> anyhow::Result<()> {
         "arguments of jobs are in the bundle"
     );
 
-    let mut looked = 0;
+    // Search the bundle for each secret. Very short values could match by chance and are skipped.
+    let mut secrets_checked = 0;
     for name in ["state.secret", "api.token", "identity.key"] {
         let Ok(secret) = std::fs::read(master.data().join(name)) else { continue };
-        looked += 1;
+        secrets_checked += 1;
         let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
         let plain = String::from_utf8_lossy(&secret).trim().to_owned();
         for form in [plain, hex(&secret)] {
@@ -359,70 +408,81 @@ fn a_bundle_holds_no_secret(world: &World) -> anyhow::Result<()> {
         }
     }
 
-    assert!(looked >= 2, "the secrets of a master are somewhere else: {:?}", master.data());
+    assert!(
+        secrets_checked >= 2,
+        "the secrets of a master are somewhere else: {:?}",
+        master.data()
+    );
     Ok(())
 }
 
-/// A job for a minion that is away: the history says where it hangs, and how it came to its end.
-fn a_history_goes_on_while_a_minion_is_away(world: &mut World) -> anyhow::Result<()> {
-    let minion = world.cluster.fleet.minions[1].id.clone();
-    world.cluster.fleet.minions[1].process.take().context("it runs")?.kill();
+/// Queues a job for an offline minion and checks `saltern job why`. The history must first show
+/// that the job waits for the minion, and after the minion restarts, that the return was committed.
+fn a_history_goes_on_while_a_minion_is_away(env: &mut World) -> anyhow::Result<()> {
+    let minion = env.cluster.fleet.minions[1].id.clone();
+    env.cluster.fleet.minions[1].process.take().context("it runs")?.kill();
     let sent = json(&run(
-        world,
+        env,
         0,
         &["run", &minion, "test.arg", "1", "--queue", "1h", "--async", "-o", "json"],
     )?)?;
     let jid = sent["jid"].as_str().context("a jid")?.to_owned();
-    let away = wait_for_history(world, &jid, &minion, |history| {
+
+    let while_offline = wait_for_history(env, &jid, &minion, |history| {
         history.contains("no session") || history.contains("lost its session")
     })?;
     assert!(
-        away.contains("\"state\": \"waiting\"") && away.contains("journalctl -u saltern-minion"),
-        "{away}"
+        while_offline.contains("\"state\": \"waiting\"")
+            && while_offline.contains("journalctl -u saltern-minion"),
+        "{while_offline}"
     );
 
-    world.cluster.fleet.start_minion(1)?;
-    let back = wait_for_history(world, &jid, &minion, |history| history.contains("\"committed\""))?;
-    assert!(back.contains("accepted it, and it ended after"), "{back}");
+    env.cluster.fleet.start_minion(1)?;
+    let after_restart =
+        wait_for_history(env, &jid, &minion, |history| history.contains("\"committed\""))?;
+    assert!(after_restart.contains("accepted it, and it ended after"), "{after_restart}");
 
-    let absent = world.saltern(&["job", "why", &jid, "minion-1"])?;
-    assert_eq!(absent.status.code(), Some(2), "{}", said(&absent));
-    assert!(said(&absent).contains("was not among the targets"), "{}", said(&absent));
+    let not_targeted = env.saltern(&["job", "why", &jid, "minion-1"])?;
+    assert_eq!(not_targeted.status.code(), Some(2), "{}", said(&not_targeted));
+    assert!(said(&not_targeted).contains("was not among the targets"), "{}", said(&not_targeted));
     Ok(())
 }
 
+/// Polls `saltern job why` for one job and minion until `predicate` accepts the JSON output, and
+/// returns that output. Fails if this does not happen in time.
 fn wait_for_history(
-    world: &World,
+    env: &World,
     jid: &str,
     minion: &str,
-    is: impl Fn(&str) -> bool,
+    predicate: impl Fn(&str) -> bool,
 ) -> anyhow::Result<String> {
     for _ in 0..LOOKS_MAX {
         let history =
-            String::from_utf8(run(world, 0, &["job", "why", jid, minion, "-o", "json"])?.stdout)?;
-        if is(&history) {
+            String::from_utf8(run(env, 0, &["job", "why", jid, minion, "-o", "json"])?.stdout)?;
+        if predicate(&history) {
             return Ok(history);
         }
-        std::thread::sleep(PAUSE);
+        pause_between_polls();
     }
 
     bail!(
         "the history of {jid} on {minion} does not go on: {}",
-        said(&run(world, 0, &["job", "why", jid, minion])?)
+        said(&run(env, 0, &["job", "why", jid, minion])?)
     )
 }
 
-/// A master that is gone is wrong, and said so with what to do; exit 1.
-fn the_doctor_finds_what_was_done(world: &mut World, jid: &str) -> anyhow::Result<()> {
-    run(world, 0, &["job", "show", jid])?;
-    world.cluster.fleet.masters[2].process.take().context("it runs")?.kill();
+/// Kills master-3 and waits until `saltern doctor` exits with 1 and reports the master as
+/// unresponsive and its ports as unreachable, each with a remedy.
+fn the_doctor_finds_what_was_done(env: &mut World, jid: &str) -> anyhow::Result<()> {
+    run(env, 0, &["job", "show", jid])?;
+    env.cluster.fleet.masters[2].process.take().context("it runs")?.kill();
 
     for _ in 0..LOOKS_MAX {
-        let output = world.saltern(&["doctor", "--no-local", "-o", "json"])?;
-        let found: Vec<Value> =
+        let output = env.saltern(&["doctor", "--no-local", "-o", "json"])?;
+        let findings: Vec<Value> =
             serde_json::from_slice(&output.stdout).with_context(|| said(&output))?;
-        let is = |check: &str, part: &str| {
-            found.iter().any(|finding| {
+        let reports_error = |check: &str, part: &str| {
+            findings.iter().any(|finding| {
                 finding["check"] == check
                     && finding["subject"] == "master-3"
                     && finding["verdict"] == "error"
@@ -432,14 +492,14 @@ fn the_doctor_finds_what_was_done(world: &mut World, jid: &str) -> anyhow::Resul
         };
 
         if output.status.code() == Some(1)
-            && is("members", "does not answer")
-            && is("ports", "not reached")
+            && reports_error("members", "does not answer")
+            && reports_error("ports", "not reached")
         {
             return Ok(());
         }
 
-        std::thread::sleep(PAUSE);
+        pause_between_polls();
     }
 
-    bail!("the doctor does not see it: {}", said(&world.saltern(&["doctor", "--no-local"])?))
+    bail!("the doctor does not see it: {}", said(&env.saltern(&["doctor", "--no-local"])?))
 }

@@ -1,23 +1,24 @@
-//! The quickstart's five minutes by hand, run as they are written: one shell, its fixed addresses
-//! and ports, every command.
+//! Runs the shell blocks of the quickstart guide exactly as they are written, in one shell and with
+//! the guide's fixed addresses and ports. Each block is called a stage.
 //!
-//! They get a network and process numbers of their own, so that nothing stands on the ports already
-//! and nothing outlives the shell. Only the line that builds is left out: what is built stands
-//! where that line would have put it.
+//! The shell gets its own network and PID namespaces, so the ports are free and no process outlives
+//! it. Only the `cargo build` line is skipped. The compiled programs are linked to the place where
+//! that line would have put them.
 
 use anyhow::{Context, ensure};
 use saltern_lab::fleet::binaries::Binaries;
 use std::path::Path;
 use std::process::{Command, Output};
 
-/// What stands between what two stages print.
+/// The line that the script prints before each stage, to separate their output.
 const STAGE: &str = "---- stage ----";
 
-/// How often the quickstart may sleep while it waits for something, before the test gives up.
+/// The maximum number of times that the quickstart's wait loops may call `sleep` before the test
+/// gives up.
 const SLEEPS_MAX: u32 = 180;
 
-/// What each stage prints, at the least. The first word names its first line, so that the two stay
-/// in the same order.
+/// The expectations for each stage of the quickstart: how the stage begins, and the texts that its
+/// output must contain. The beginning ensures that this list stays in the guide's order.
 const SAYS: [(&str, &[&str]); 9] = [
     ("cargo build", &[]),
     (
@@ -52,7 +53,7 @@ const SAYS: [(&str, &[&str]); 9] = [
     ("kill $(jobs -p)", &[]),
 ];
 
-/// The stages under "By hand, in five minutes".
+/// Returns the `sh` code blocks of the quickstart guide, in order.
 fn stages() -> anyhow::Result<Vec<String>> {
     let text = std::fs::read_to_string(
         Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/guide/quickstart.md"),
@@ -63,7 +64,8 @@ fn stages() -> anyhow::Result<Vec<String>> {
         .collect()
 }
 
-/// A shell in a network of its own.
+/// Returns a `bash -c` command that runs in new network and PID namespaces. The caller appends the
+/// script.
 fn apart() -> Command {
     let mut command = Command::new("unshare");
     if !rustix::process::geteuid().is_root() {
@@ -76,7 +78,8 @@ fn apart() -> Command {
     command
 }
 
-/// Runs the stages in one shell. `home` gets what is built, where `cargo build` would have put it.
+/// Runs all `stages` in one isolated shell and returns its output, with stderr merged into stdout.
+/// The compiled programs are linked into `home`, which serves as Cargo's target directory.
 fn run(stages: &[String], home: &Path) -> anyhow::Result<Output> {
     let built = Binaries::find()?;
     let dir = home.join("debug");
@@ -85,6 +88,7 @@ fn run(stages: &[String], home: &Path) -> anyhow::Result<Output> {
         std::os::unix::fs::symlink(program, dir.join(program.file_name().context("a name")?))?;
     }
 
+    // Override `sleep`, so that a wait loop that never succeeds ends the script.
     let mut script = format!(
         "exec 2>&1\n\
          ip link set lo up || exit\n\
@@ -103,7 +107,8 @@ fn run(stages: &[String], home: &Path) -> anyhow::Result<Output> {
         );
 
         if stage.starts_with("cat > \"$LAB/minion.yaml\"") {
-            // The README asks for this between its stages.
+            // The guide's prose tells the reader to compare these two fingerprints after this
+            // stage.
             script +=
                 "saltern key show web-1\nsaltern-minion fingerprint -c \"$LAB/minion.yaml\"\n";
         }
@@ -114,14 +119,15 @@ fn run(stages: &[String], home: &Path) -> anyhow::Result<Output> {
 
 #[test]
 fn the_readme_works_as_it_is_written() -> anyhow::Result<()> {
-    let tried = apart().arg("ip link set lo up").output();
-    let is_apart = tried.as_ref().is_ok_and(|output| output.status.success());
+    let probe = apart().arg("ip link set lo up").output();
+    let can_isolate = probe.as_ref().is_ok_and(|output| output.status.success());
     ensure!(
-        is_apart,
-        "this user may not make a network of its own ({tried:?}): \
+        can_isolate,
+        "this user may not make a network of its own ({probe:?}): \
          `ops/test` leaves this test out there"
     );
 
+    // Run the guide and split the output by stage.
     let stages = stages()?;
     let home = tempfile::Builder::new().prefix("saltern-readme-").tempdir()?;
     let output = run(&stages, home.path())?;
@@ -133,25 +139,34 @@ fn the_readme_works_as_it_is_written() -> anyhow::Result<()> {
         stages.len()
     );
 
-    for ((stage, printed), (begins, says)) in stages.iter().zip(&printed).zip(SAYS) {
-        ensure!(stage.starts_with(begins), "this stage begins with {begins:?} no more: {stage}");
-        for part in says {
-            ensure!(printed.contains(part), "{begins} … does not say {part:?}: {text}");
+    for ((stage, printed), (first_line, expected)) in stages.iter().zip(&printed).zip(SAYS) {
+        ensure!(
+            stage.starts_with(first_line),
+            "this stage begins with {first_line:?} no more: {stage}"
+        );
+        for part in expected {
+            ensure!(printed.contains(part), "{first_line} … does not say {part:?}: {text}");
         }
-        ensure!(says.is_empty() || !printed.contains("command not found"), "{text}");
+        ensure!(expected.is_empty() || !printed.contains("command not found"), "{text}");
     }
 
-    let shown = printed[3].split_whitespace().filter(|word| word.len() == 64).collect::<Vec<_>>();
+    // The master and the minion must show the same key fingerprint.
+    let fingerprints =
+        printed[3].split_whitespace().filter(|word| word.len() == 64).collect::<Vec<_>>();
     ensure!(
-        shown.len() == 2 && shown[0] == shown[1],
+        fingerprints.len() == 2 && fingerprints[0] == fingerprints[1],
         "the two fingerprints are not the same: {}",
         printed[3]
     );
     ensure!(output.status.success(), "{:?}: {text}", output.status);
 
-    let left: Vec<_> =
+    // The last stage must have removed the guide's temporary directory.
+    let leftovers: Vec<_> =
         std::fs::read_dir(home.path())?.flatten().map(|entry| entry.file_name()).collect();
     let is_lab = |name: &std::ffi::OsString| name.to_string_lossy().starts_with("tmp.");
-    ensure!(!left.iter().any(is_lab), "the last stage left its directory behind: {left:?}");
+    ensure!(
+        !leftovers.iter().any(is_lab),
+        "the last stage left its directory behind: {leftovers:?}"
+    );
     Ok(())
 }

@@ -1,5 +1,5 @@
-//! What the API refuses: every answer is one JSON shape with a code, a sentence that names what is
-//! wrong, and a remedy.
+//! Tests the API's error responses. Each must have the same JSON shape, with an error code, a
+//! message that names the problem, and a remedy.
 
 use super::World;
 use anyhow::{Context, ensure};
@@ -7,114 +7,122 @@ use serde_json::Value;
 use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
 
-/// `METHOD PATH`, headers, a body, and what has to come of it: a status, a code and a part of the
-/// sentence.
+/// An invalid API request and its expected error. The request is `METHOD PATH`, the headers and the
+/// body. The error is an HTTP status, an error code and a part of the message.
 type Case<'a> = (&'a str, &'a [&'a str], String, (u16, &'a str, &'a str));
 
-/// Asks the first master by its socket; the status and the body.
-fn ask(world: &World, line: &str, headers: &[&str], body: &str) -> anyhow::Result<(u16, String)> {
-    let mut socket = UnixStream::connect(world.cluster.fleet.masters[0].socket())?;
-    let more: String = headers.iter().map(|header| format!("{header}\r\n")).collect();
+/// Sends a raw HTTP request to the first master's Unix socket. `line` is `METHOD PATH`. Returns the
+/// response's status and body.
+fn ask(env: &World, line: &str, headers: &[&str], body: &str) -> anyhow::Result<(u16, String)> {
+    let mut socket = UnixStream::connect(env.cluster.fleet.masters[0].socket())?;
+    let extra_headers: String = headers.iter().map(|header| format!("{header}\r\n")).collect();
     let head = format!(
-        "{line} HTTP/1.1\r\nhost: x\r\nconnection: close\r\ncontent-length: {}\r\n{more}\r\n",
+        "{line} HTTP/1.1\r\nhost: x\r\nconnection: close\r\ncontent-length: {}\r\n{extra_headers}\r\n",
         body.len()
     );
     socket.write_all(head.as_bytes())?;
     socket.write_all(body.as_bytes())?;
-    let mut answer = String::new();
-    socket.read_to_string(&mut answer)?;
-    let status =
-        answer.get(9..12).and_then(|digits| digits.parse().ok()).with_context(|| answer.clone())?;
-    let (_, body) = answer.split_once("\r\n\r\n").with_context(|| answer.clone())?;
+
+    // The status code follows `HTTP/1.1 ` in the first line.
+    let mut response = String::new();
+    socket.read_to_string(&mut response)?;
+    let status = response
+        .get(9..12)
+        .and_then(|digits| digits.parse().ok())
+        .with_context(|| response.clone())?;
+    let (_, body) = response.split_once("\r\n\r\n").with_context(|| response.clone())?;
     Ok((status, body.to_owned()))
 }
 
-/// A submission with these fields beside the target and the function.
-fn job(more: &str) -> String {
-    format!(r#"{{"target": {{"expression": "*"}}, "function": "test.ping"{more}}}"#)
+/// Returns the JSON body of a `test.ping` job for all minions. `extra_fields` is empty or begins
+/// with a comma.
+fn job(extra_fields: &str) -> String {
+    format!(r#"{{"target": {{"expression": "*"}}, "function": "test.ping"{extra_fields}}}"#)
 }
 
+/// Returns invalid requests for many API routes, each with the error that it must produce. `jid` is
+/// the id of an existing job.
 fn cases(jid: &str) -> Vec<Case<'_>> {
     const INVALID: u16 = 400;
-    let none = String::new;
+    let no_body = String::new;
     let title = "t".repeat(2000);
     vec![
         (
             "GET /v1/audit?limit=0",
             &[],
-            none(),
+            no_body(),
             (INVALID, "invalid", "a page of 0 entries: ask for 1 to"),
         ),
         (
             "GET /v1/audit?before=3&after=2",
             &[],
-            none(),
+            no_body(),
             (INVALID, "invalid", "`before` goes back and `after` goes on"),
         ),
         (
             "GET /v1/audit?limit=many",
             &[],
-            none(),
+            no_body(),
             (INVALID, "invalid", "the query is not what it should be: "),
         ),
         (
             "GET /v1/jobs?limit=5000",
             &[],
-            none(),
+            no_body(),
             (INVALID, "invalid", "a page of 5000 jobs: ask for 1 to"),
         ),
         (
             "GET /v1/keys",
             &["saltern-deadline-ms: soon"],
-            none(),
+            no_body(),
             (INVALID, "invalid", "give milliseconds, at least 1"),
         ),
         (
             "GET /v1/keys?revision=99999999",
             &["saltern-deadline-ms: 200"],
-            none(),
+            no_body(),
             (429, "busy", "not 99999999, and waited"),
         ),
         (
             "GET /v1/keys",
             &["authorization: Basic eDp5"],
-            none(),
+            no_body(),
             (401, "denied", "Authorization is not `Bearer TOKEN`"),
         ),
         (
             "GET /v1/keys",
             &["authorization: Bearer abc"],
-            none(),
+            no_body(),
             (401, "denied", "the bearer token is wrong: use one of"),
         ),
         (
             "GET /v1/minions/minion-9",
             &[],
-            none(),
+            no_body(),
             (404, "not_found", "there is no minion minion-9"),
         ),
         (
             "GET /v1/jobs/20260101000000000000",
             &[],
-            none(),
+            no_body(),
             (404, "not_found", "it was never opened, or its record has been"),
         ),
         (
             "GET /v1/nothing",
             &[],
-            none(),
+            no_body(),
             (404, "not_found", "there is no GET /v1/nothing in this API"),
         ),
         (
             "GET /v1/events?from=yesterday",
             &[],
-            none(),
+            no_body(),
             (INVALID, "invalid", "is no place in the events: give the id"),
         ),
         (
             "GET /v1/events?from=99999999.0",
             &[],
-            none(),
+            no_body(),
             (429, "busy", "and the stream is to go on behind 99999999"),
         ),
         (
@@ -204,7 +212,7 @@ fn cases(jid: &str) -> Vec<Case<'_>> {
         (
             "DELETE /v1/tokens/absent",
             &[],
-            none(),
+            no_body(),
             (404, "not_found", "there is no token \"absent\": `saltern token list`"),
         ),
         (
@@ -246,71 +254,81 @@ fn cases(jid: &str) -> Vec<Case<'_>> {
     ]
 }
 
-fn key(by: &str, text: &str) -> String {
-    format!(r#"{{"select": {{"{by}": "{text}"}}}}"#)
+/// Returns the JSON body of a request that selects keys by `selector`, such as `glob` or
+/// `fingerprint`.
+fn key(selector: &str, text: &str) -> String {
+    format!(r#"{{"select": {{"{selector}": "{text}"}}}}"#)
 }
 
-fn token(name: &str, ttl_ms: u64, more: &str) -> String {
-    format!(r#"{{"name": "{name}", "role": "viewer", "ttl_ms": {ttl_ms}{more}}}"#)
+/// Returns the JSON body of a request for a viewer token. `extra_fields` is empty or begins with a
+/// comma.
+fn token(name: &str, ttl_ms: u64, extra_fields: &str) -> String {
+    format!(r#"{{"name": "{name}", "role": "viewer", "ttl_ms": {ttl_ms}{extra_fields}}}"#)
 }
 
-/// A request to move so many minions.
-fn moves(number: usize) -> String {
-    let named: Vec<String> =
-        (0..number).map(|number| format!(r#""minion-{number}": "master-1""#)).collect();
-    format!(r#"{{"minions": {{{}}}, "to": "m9", "ask": false}}"#, named.join(", "))
+/// Returns the JSON body of a request to move `count` minions to a master that does not exist.
+fn moves(count: usize) -> String {
+    let entries: Vec<String> =
+        (0..count).map(|number| format!(r#""minion-{number}": "master-1""#)).collect();
+    format!(r#"{{"minions": {{{}}}, "to": "m9", "ask": false}}"#, entries.join(", "))
 }
 
+/// Checks that invalid API requests, a reused request id and a port conflict each produce a helpful
+/// error. `jid` is the id of an existing job.
+///
+/// Fails if any error differs from the expected one.
 pub fn what_is_wrong_is_refused_with_what_it_is_and_what_to_do(
-    world: &World,
+    env: &World,
     jid: &str,
 ) -> anyhow::Result<()> {
     for case in cases(jid) {
-        refused(world, case)?;
+        refused(env, case)?;
     }
 
     let pattern = format!("GET /v1/audit?action={}", "a".repeat(300));
     refused(
-        world,
+        env,
         (&pattern, &[], String::new(), (400, "invalid", "the pattern of an action has 300 bytes")),
     )?;
-    one_request_id_names_one_write(world)?;
-    one_port_serves_one_master(world)
+    one_request_id_names_one_write(env)?;
+    one_port_serves_one_master(env)
 }
 
+/// Sends the request of one test case. Fails unless the response has the expected status, error
+/// code and message, and includes a remedy.
 fn refused(
-    world: &World,
+    env: &World,
     (line, headers, body, (status, code, part)): Case<'_>,
 ) -> anyhow::Result<()> {
-    let (answered, text) = ask(world, line, headers, &body)?;
-    let said: Value = serde_json::from_str(&text).with_context(|| format!("{line}: {text}"))?;
-    let error = said["error"].as_object().with_context(|| format!("{line}: {text}"))?;
-    let sentence = error.get("message").and_then(Value::as_str).unwrap_or_default();
+    let (actual_status, text) = ask(env, line, headers, &body)?;
+    let document: Value = serde_json::from_str(&text).with_context(|| format!("{line}: {text}"))?;
+    let error = document["error"].as_object().with_context(|| format!("{line}: {text}"))?;
+    let message = error.get("message").and_then(Value::as_str).unwrap_or_default();
     let has_remedy =
         error.get("remedy").and_then(Value::as_str).is_some_and(|remedy| remedy.len() > 10);
     ensure!(
-        answered == status
+        actual_status == status
             && error.get("code").and_then(Value::as_str) == Some(code)
-            && sentence.contains(part)
+            && message.contains(part)
             && has_remedy,
-        "{line} {body}: not {status} {code} {part:?} but {answered} {text}"
+        "{line} {body}: not {status} {code} {part:?} but {actual_status} {text}"
     );
     Ok(())
 }
 
-/// A master whose ports another one has says which, and ends.
-fn one_port_serves_one_master(world: &World) -> anyhow::Result<()> {
-    let fleet = &world.cluster.fleet;
+/// Checks that a master whose ports are already in use names the conflict and exits with 78.
+fn one_port_serves_one_master(env: &World) -> anyhow::Result<()> {
+    let fleet = &env.cluster.fleet;
     let dir = tempfile::tempdir()?;
-    let data = |api_port: u16| dir.path().join(format!("data-{api_port}"));
-    let run = |api_port: u16| {
+    let data_dir = |api_port: u16| dir.path().join(format!("data-{api_port}"));
+    let run_master = |api_port: u16| {
         let mut command = std::process::Command::new(&fleet.binaries().master);
         command
             .arg("run")
             .arg("-c")
             .arg(fleet.masters[0].config())
             .arg("--data-dir")
-            .arg(data(api_port));
+            .arg(data_dir(api_port));
         command
             .arg("--socket")
             .arg(dir.path().join("sock"))
@@ -318,27 +336,34 @@ fn one_port_serves_one_master(world: &World) -> anyhow::Result<()> {
             .output()
     };
 
-    let free = std::net::TcpListener::bind((fleet.masters[0].address, 0))?.local_addr()?.port();
-    for (api_port, part) in [
+    // The new master uses the running master's configuration. In the first case its API port is
+    // taken. In the second that port is free, but its other ports are taken.
+    let free_port =
+        std::net::TcpListener::bind((fleet.masters[0].address, 0))?.local_addr()?.port();
+    for (api_port, hint) in [
         (fleet.ports().api, "; choose another api_port or interface"),
-        (free, "; is another master running, or the port used by another program?"),
+        (free_port, "; is another master running, or the port used by another program?"),
     ] {
-        let root_key = data(api_port).with_extension("root");
-        let secret = fleet.root_key()[3].clone();
+        let root_key = data_dir(api_port).with_extension("root");
+        let passphrase_file = fleet.root_key()[3].clone();
         let mut init = std::process::Command::new(&fleet.binaries().master);
-        init.arg("init").arg("--root-key").arg(root_key).args(["--passphrase-file", &secret]);
-        init.arg("-c").arg(fleet.masters[0].config()).arg("--data-dir").arg(data(api_port));
+        init.arg("init")
+            .arg("--root-key")
+            .arg(root_key)
+            .args(["--passphrase-file", &passphrase_file]);
+        init.arg("-c").arg(fleet.masters[0].config()).arg("--data-dir").arg(data_dir(api_port));
         let bootstrapped = init.arg(format!("--api-port={api_port}")).output()?;
         ensure!(bootstrapped.status.success(), "{}", super::said(&bootstrapped));
 
-        // Threads that outlived the engine's globals ended one in ten by a signal.
+        // Repeat the start, because one in ten used to die from a signal on exit, when threads
+        // outlived the storage engine's globals.
         for _ in 0..15 {
-            let ended = run(api_port)?;
-            let text = super::said(&ended);
+            let output = run_master(api_port)?;
+            let text = super::said(&output);
             ensure!(
-                ended.status.code() == Some(78)
+                output.status.code() == Some(78)
                     && text.contains("cannot listen on ")
-                    && text.contains(part),
+                    && text.contains(hint),
                 "{text}"
             );
         }
@@ -347,16 +372,17 @@ fn one_port_serves_one_master(world: &World) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// A token's secret is told once: a repeated request is told so, and another write under its id is
-/// refused.
-fn one_request_id_names_one_write(world: &World) -> anyhow::Result<()> {
+/// Checks the reuse of a request id. Repeating a token request must fail, because a token's secret
+/// is shown only once. Using the id for a different write must fail too.
+fn one_request_id_names_one_write(env: &World) -> anyhow::Result<()> {
     let id = ["saltern-request: 000102030405060708090a0b0c0d0e0f"];
-    let (status, made) = ask(world, "POST /v1/tokens", &id, &token("once", 60_000, ""))?;
-    ensure!(status == 200, "{made}");
+    let (status, body) = ask(env, "POST /v1/tokens", &id, &token("once", 60_000, ""))?;
+    ensure!(status == 200, "{body}");
 
-    let lost =
+    let secret_lost =
         (409, "conflict", "this request made the token \"once\" before, and its secret is lost");
-    refused(world, ("POST /v1/tokens", &id, token("once", 60_000, ""), lost))?;
-    let other = (409, "conflict", "this request id was already used for a different request");
-    refused(world, ("POST /v1/keys/accept", &id, r#"{"select": "all"}"#.into(), other))
+    refused(env, ("POST /v1/tokens", &id, token("once", 60_000, ""), secret_lost))?;
+    let different_request =
+        (409, "conflict", "this request id was already used for a different request");
+    refused(env, ("POST /v1/keys/accept", &id, r#"{"select": "all"}"#.into(), different_request))
 }

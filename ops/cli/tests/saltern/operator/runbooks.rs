@@ -1,15 +1,15 @@
-//! The commands of the runbooks, run as a shell does, with the names of this cluster substituted.
+//! Runs the commands of the runbooks in a shell, with the test cluster's names substituted.
 //!
-//! What is left to the reader is systemd's and the packages', and what takes a quorum or a member
-//! away: of that, the procedure for a lost master is told to its end, and `jepsen` has the others
-//! (`real/members/recovery.rs`, `real/members/membership.rs`).
+//! Commands that need systemd or packages are skipped, and so are those that remove a member or the
+//! quorum. The exception is the procedure for replacing a lost master, which runs completely.
+//! `jepsen/tests/real/members/recovery.rs` and `membership.rs` cover the other procedures.
 
-use super::{LOOKS_MAX, PAUSE, World, said};
+use super::{LOOKS_MAX, World, pause_between_polls, said};
 use anyhow::{Context, ensure};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
-/// Commands that are run, by their beginnings.
+/// The prefixes of the runbook commands that the test runs. All other commands are skipped.
 const RUN: [&str; 27] = [
     "saltern cluster status",
     "saltern cluster forecast",
@@ -40,13 +40,15 @@ const RUN: [&str; 27] = [
     "salt-run manage.status",
 ];
 
-/// Pages whose files others need: a backup, and a cluster made of it.
+/// The runbooks that must run first, in this order, because later ones need their results: a
+/// backup, and a cluster restored from it.
 const FIRST: [&str; 3] = ["upgrade.md", "certificate.md", "restore.md"];
 
-/// The page whose minion enrols again: it has another number then, and is none of the targets of
-/// jobs before.
+/// The runbook that must run last. It re-enrols a minion, which gets a new ordinal and is then no
+/// longer a target of earlier jobs.
 const LAST: &str = "suspicious-minion.md";
 
+/// Returns the paths of all runbooks in the order in which the test runs them.
 fn pages() -> anyhow::Result<Vec<PathBuf>> {
     let runbooks = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/runbook");
     let entries = std::fs::read_dir(runbooks)?.collect::<Result<Vec<_>, _>>()?;
@@ -58,7 +60,7 @@ fn pages() -> anyhow::Result<Vec<PathBuf>> {
     Ok(pages)
 }
 
-/// The lines of shell in a page.
+/// Returns the lines of all `sh` code blocks in a Markdown page.
 fn lines(text: &str) -> Vec<&str> {
     let mut inside = false;
     let mut lines = Vec::new();
@@ -72,28 +74,31 @@ fn lines(text: &str) -> Vec<&str> {
     lines
 }
 
-/// What runs the commands of one cluster's runbooks.
+/// A shell that runs runbook commands against the test cluster.
 struct Shell<'a> {
     world: &'a World,
-    /// In the place of the safe and of the directory for backups.
+    /// The directory that replaces the runbooks' backup directory and their offline storage for the
+    /// root key.
     dir: PathBuf,
+    /// The id of an existing job, which replaces the runbooks' example jid.
     jid: String,
 }
 
 impl<'a> Shell<'a> {
-    fn new(world: &'a World, jid: &str) -> anyhow::Result<Self> {
-        let dir = world.cluster.fleet.masters[0].dir.clone();
-        let [_, root_key, _, passphrase] = world.cluster.fleet.root_key();
+    fn new(env: &'a World, jid: &str) -> anyhow::Result<Self> {
+        let dir = env.cluster.fleet.masters[0].dir.clone();
+        let [_, root_key, _, passphrase] = env.cluster.fleet.root_key();
         std::fs::copy(root_key, dir.join("saltern.root"))?;
         std::fs::copy(passphrase, dir.join("passphrase"))?;
-        Ok(Self { world, dir, jid: jid.to_owned() })
+        Ok(Self { world: env, dir, jid: jid.to_owned() })
     }
 
-    /// A command of the runbook as one of this cluster.
+    /// Rewrites a runbook command for the test cluster by replacing its example names, jid and
+    /// paths.
     fn translated(&self, line: &str) -> String {
         let dir = self.dir.display().to_string();
         let mut command = line.replace("20261123000630290107", &self.jid);
-        for (theirs, ours) in [
+        for (example, actual) in [
             ("m1", "master-1"),
             ("m2", "master-2"),
             ("m3", "master-3"),
@@ -105,10 +110,10 @@ impl<'a> Shell<'a> {
             ("/var/backups", dir.as_str()),
             ("/media/safe", dir.as_str()),
         ] {
-            command = command.replace(theirs, ours);
+            command = command.replace(example, actual);
         }
 
-        // There is no terminal to ask on.
+        // The test has no terminal on which to enter the passphrase.
         if command.contains("saltern.root") {
             command += &format!(" --passphrase-file {dir}/passphrase");
         }
@@ -116,7 +121,8 @@ impl<'a> Shell<'a> {
         command
     }
 
-    /// Runs one. Programs of a host read this host's configuration from `environment`.
+    /// Runs `command` with `sh` against the first master. `environment` holds the configuration for
+    /// `saltern-master` and `saltern-minion`, which would otherwise read a file on the host.
     fn run(&self, command: &str, environment: &[(String, String)]) -> anyhow::Result<Output> {
         let fleet = &self.world.cluster.fleet;
         let programs = fleet.binaries().cli.parent().context("a directory")?.display().to_string();
@@ -136,10 +142,12 @@ impl<'a> Shell<'a> {
     }
 }
 
-/// Whether a command did what it is there for. A forecast of a loss, a doctor of a busy machine, an
-/// empty list and a grain that no minion here has are answers with codes of their own.
+/// Returns whether a runbook command worked, judging by its exit code.
+///
+/// Some queries also work if they exit with 1 or 2: `doctor` on a busy machine, the forecast of a
+/// loss, an empty list, and a target grain that no test minion has.
 fn is_fine(command: &str, code: Option<i32>) -> bool {
-    let looks = [
+    let queries = [
         "saltern doctor",
         "saltern cluster forecast",
         "saltern minion list",
@@ -148,39 +156,44 @@ fn is_fine(command: &str, code: Option<i32>) -> bool {
     ];
 
     code == Some(0)
-        || looks.iter().any(|look| command.starts_with(look)) && matches!(code, Some(1 | 2))
+        || queries.iter().any(|query| command.starts_with(query)) && matches!(code, Some(1 | 2))
 }
 
-/// Every command in [`RUN`], page by page. What has to happen in between (a minion enrols again)
-/// may take its time.
-pub fn what_the_pages_say_can_be_done(world: &World, jid: &str) -> anyhow::Result<()> {
-    let shell = Shell::new(world, jid)?;
+/// Runs every runbook command that has one of the runnable prefixes, page by page. Each command is
+/// retried for a while, because it may have to wait for an earlier one, such as a minion's
+/// re-enrolment. `jid` is the id of an existing job.
+///
+/// Fails if a command never succeeds, or if suspiciously few commands were found.
+pub fn what_the_pages_say_can_be_done(env: &World, jid: &str) -> anyhow::Result<()> {
+    let shell = Shell::new(env, jid)?;
 
-    // A drain takes half a minute otherwise, so that minions move gradually.
+    // By default a drain takes half a minute, so that minions move gradually. Shorten it.
     shell.run("saltern config set drain_spread_ms 200", &[])?;
 
-    let restored = |name: &str, value: String| (format!("SALTERN_{name}"), value);
-    let host = [
-        restored("MASTER_ID", "restored".into()),
-        restored("MASTER_INTERFACE", "127.0.0.1".into()),
-        restored("MASTER_DATA_DIR", shell.dir.join("restored").display().to_string()),
-        restored("MINION_DATA_DIR", shell.dir.join("minion").display().to_string()),
+    // Commands such as `saltern-master restore` get their own data directories.
+    let variable = |name: &str, value: String| (format!("SALTERN_{name}"), value);
+    let host_config = [
+        variable("MASTER_ID", "restored".into()),
+        variable("MASTER_INTERFACE", "127.0.0.1".into()),
+        variable("MASTER_DATA_DIR", shell.dir.join("restored").display().to_string()),
+        variable("MINION_DATA_DIR", shell.dir.join("minion").display().to_string()),
     ];
 
-    let mut ran = 0;
+    let mut commands_run = 0;
     for page in pages()? {
         let text = std::fs::read_to_string(&page)?;
-        for line in
-            lines(&text).into_iter().filter(|line| RUN.iter().any(|run| line.starts_with(run)))
+        for line in lines(&text)
+            .into_iter()
+            .filter(|line| RUN.iter().any(|prefix| line.starts_with(prefix)))
         {
             let command = shell.translated(line);
-            let mut output = shell.run(&command, &host)?;
+            let mut output = shell.run(&command, &host_config)?;
             for _ in 0..LOOKS_MAX {
                 if is_fine(&command, output.status.code()) {
                     break;
                 }
-                std::thread::sleep(PAUSE);
-                output = shell.run(&command, &host)?;
+                pause_between_polls();
+                output = shell.run(&command, &host_config)?;
             }
 
             ensure!(
@@ -189,61 +202,67 @@ pub fn what_the_pages_say_can_be_done(world: &World, jid: &str) -> anyhow::Resul
                 page.display(),
                 said(&output)
             );
-            ran += 1;
+            commands_run += 1;
         }
     }
 
-    ensure!(ran > 60, "only {ran} commands of the runbooks were run");
+    ensure!(commands_run > 60, "only {commands_run} commands of the runbooks were run");
     Ok(())
 }
 
-/// The page about a master that died, from "its machine is gone for ever" on: the third one is dead
-/// already.
-pub fn a_lost_master_is_replaced_by_the_runbook(world: &mut World) -> anyhow::Result<()> {
+/// Replaces master-3, which the caller has already killed, by following the section "Its machine is
+/// gone for ever" of `master-died.md`.
+///
+/// Fails if a step fails, or if the cluster does not regain its failure tolerance.
+pub fn a_lost_master_is_replaced_by_the_runbook(env: &mut World) -> anyhow::Result<()> {
     let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/runbook/master-died.md");
     let text = std::fs::read_to_string(page)?;
     let (_, procedure) = text
         .split_once("**Its machine is gone for ever.**")
         .context("the page tells it no more")?;
 
-    // The new machine is the old one with an empty disk; its configuration comes as a host's would,
-    // from where it is read.
-    let new = &world.cluster.fleet.masters[2];
-    std::fs::rename(new.data(), new.dir.join("lost"))?;
-    let config = std::fs::read_to_string(new.config())?;
+    // Simulate a new machine by giving the old one an empty data directory. Its configuration is
+    // passed in environment variables, because the runbook's commands name no file.
+    let replacement = &env.cluster.fleet.masters[2];
+    std::fs::rename(replacement.data(), replacement.dir.join("lost"))?;
+    let config = std::fs::read_to_string(replacement.config())?;
     let settings = config.lines().filter_map(|line| line.split_once(": "));
 
-    let host: Vec<(String, String)> = settings
+    let host_config: Vec<(String, String)> = settings
         .map(|(name, value)| (format!("SALTERN_MASTER_{}", name.to_uppercase()), value.to_owned()))
         .collect();
+
+    // Run the procedure. The test starts the master itself in place of `systemctl`, and each
+    // command's output replaces `TOKEN` in the next command.
     let mut token = String::new();
-    let mut ran = Vec::new();
+    let mut steps = Vec::new();
     for line in lines(procedure) {
         if line.starts_with("systemctl") {
-            world.cluster.fleet.start_master(2)?;
-            ran.push("started");
+            env.cluster.fleet.start_master(2)?;
+            steps.push("started");
             continue;
         }
 
-        let shell = Shell::new(world, "")?;
+        let shell = Shell::new(env, "")?;
         let command = shell.translated(line).replace("TOKEN", &token);
-        let output = shell.run(&command, &host)?;
+        let output = shell.run(&command, &host_config)?;
         ensure!(output.status.success(), "{command}: {}", said(&output));
 
         token = String::from_utf8(output.stdout)?.trim().to_owned();
-        ran.push(line);
+        steps.push(line);
     }
 
-    ensure!(ran.len() == 4 && ran[3] == "started", "{ran:?}");
+    ensure!(steps.len() == 4 && steps[3] == "started", "{steps:?}");
 
-    // "It is over when status shows quorum yes, failure tolerance 1 or more".
-    let shell = Shell::new(world, "")?;
+    // According to the runbook, the repair is complete once the status shows a quorum and a failure
+    // tolerance of 1.
+    let shell = Shell::new(env, "")?;
     let mut status = shell.run("saltern cluster status", &[])?;
     for _ in 0..LOOKS_MAX {
         if said(&status).contains("quorum: yes\nfailure tolerance: 1") {
             return Ok(());
         }
-        std::thread::sleep(PAUSE);
+        pause_between_polls();
         status = shell.run("saltern cluster status", &[])?;
     }
 

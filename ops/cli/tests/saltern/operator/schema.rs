@@ -1,10 +1,13 @@
-//! Holds documents against a JSON Schema, by Debian's `python3-jsonschema`.
+//! Validates JSON documents against a JSON Schema, using Debian's `python3-jsonschema`.
 
 use serde_json::{Value, json};
 use std::path::Path;
 use std::process::Command;
 
-/// The error says what does not fit, and where.
+/// Validates each of `documents` against the JSON Schema in the file `schema`.
+///
+/// Fails if Python cannot be run or a document does not match. The error names the mismatch and its
+/// location.
 pub fn fit(schema: &Path, documents: &[Value]) -> anyhow::Result<()> {
     let file = tempfile::NamedTempFile::new()?;
     serde_json::to_writer(&file, documents)?;

@@ -1,8 +1,9 @@
-//! Every command in the README, the runbooks and the help is one that the programs know.
+//! Checks that the programs accept every command shown in the README, the guides, the runbooks and
+//! the `--help` examples.
 //!
-//! Those of `saltern` and of Salt's names are read by their own parsers; `saltern-master` and
-//! `saltern-minion` are asked for their help behind the words, which they give only if they know
-//! them.
+//! Commands of `saltern` and the Salt-compatible programs are checked with their argument parsers.
+//! `saltern-master` and `saltern-minion` are run with `--help` appended, which succeeds only if
+//! they recognize the arguments before it.
 
 use super::root;
 use clap::{CommandFactory, Parser};
@@ -11,24 +12,27 @@ use saltern_cli::compat;
 use saltern_lab::fleet::binaries::Binaries;
 use std::path::PathBuf;
 
-/// Programs whose commands are looked at.
+/// Returns whether `word` names one of Saltern's programs, including the Salt-compatible ones.
 fn is_ours(word: &str) -> bool {
     matches!(word, "saltern" | "saltern-master" | "saltern-minion") || compat::of(word).is_some()
 }
 
-/// A line of shell as commands of words: quotes are taken off, and a command ends at `|`, `;`, `&`
-/// or a redirection.
+/// Parses a shell line and returns its calls of Saltern's programs, each as a list of words.
+///
+/// Quotes are removed. A command ends at `|`, `;`, `&` or a redirection. Commands inside `$(…)` are
+/// included.
 fn commands(line: &str) -> Vec<Vec<String>> {
     let mut found = vec![Vec::new()];
     let mut word = String::new();
 
-    let mut begun = false;
+    // `in_word` is needed besides `word`, because a quoted word can be empty.
+    let mut in_word = false;
     let mut quote = None;
     let mut chars = line.chars().peekable();
     while let Some(c) = chars.next() {
         match (quote, c) {
-            (Some(mark), c) if c == mark => quote = None,
-            // What a command prints, in quotes or not, is a command of its own.
+            (Some(quote_char), c) if c == quote_char => quote = None,
+            // A `$(…)` substitution holds separate commands, even inside double quotes.
             (None | Some('"'), '$') if chars.peek() == Some(&'(') => {
                 chars.next();
                 let mut inner = String::new();
@@ -41,26 +45,31 @@ fn commands(line: &str) -> Vec<Vec<String>> {
                     inner.push(c);
                 }
 
-                let mut inside = commands(&inner);
+                // List the inner commands before the current one, and use `X` for their output.
+                let mut inner_commands = commands(&inner);
                 let last = found.pop().unwrap_or_default();
-                found.append(&mut inside);
+                found.append(&mut inner_commands);
                 found.push(last);
                 word.push('X');
-                begun = true;
+                in_word = true;
             }
             (Some(_), c) => word.push(c),
-            (None, '\'' | '"') => (quote, begun) = (Some(c), true),
-            (None, '#') if !begun => break,
+            (None, '\'' | '"') => {
+                quote = Some(c);
+                in_word = true;
+            }
+            (None, '#') if !in_word => break,
             (None, ' ' | '|' | ';' | '&' | '>' | '<') => {
-                if begun {
+                if in_word {
                     found.last_mut().expect("one").push(std::mem::take(&mut word));
                 }
 
-                begun = false;
+                in_word = false;
                 match c {
                     '|' | ';' | '&' => found.push(Vec::new()),
                     '>' | '<' => {
-                        // A file follows, and the number before belongs to it.
+                        // The file name that follows is not an argument, and neither is the `2` of
+                        // `2>`.
                         let last = found.last_mut().expect("one");
                         if last.last().is_some_and(|word| word == "2") {
                             last.pop();
@@ -72,22 +81,22 @@ fn commands(line: &str) -> Vec<Vec<String>> {
             }
             (None, c) => {
                 word.push(c);
-                begun = true;
+                in_word = true;
             }
         }
     }
 
-    if begun {
+    if in_word {
         found.last_mut().expect("one").push(word);
     }
 
-    // VARIABLE=value in front of a command is not its name.
+    // Drop the `VARIABLE=value` assignments in front of each command.
+    let is_assignment = |word: &String| {
+        word.split_once('=')
+            .is_some_and(|(name, _)| name.chars().all(|c| c.is_ascii_uppercase() || c == '_'))
+    };
     for words in &mut found {
-        while words.first().is_some_and(|word| {
-            word.split('=').next().is_some_and(|name| {
-                word.contains('=') && name.chars().all(|c| c.is_ascii_uppercase() || c == '_')
-            })
-        }) {
+        while words.first().is_some_and(is_assignment) {
             words.remove(0);
         }
     }
@@ -95,39 +104,42 @@ fn commands(line: &str) -> Vec<Vec<String>> {
     found.into_iter().filter(|words| words.first().is_some_and(|word| is_ours(word))).collect()
 }
 
-/// The lines of shell in a document, with the number of each; lines that end in a backslash go on.
+/// Returns the lines of all `sh` code blocks in a Markdown document, each with its line number.
+/// Lines that end in a backslash are joined with the next, and here-documents are skipped.
 fn shell_lines(text: &str) -> Vec<(usize, String)> {
     let mut lines: Vec<(usize, String)> = Vec::new();
-    let mut inside = false;
-    let mut heredoc = false;
-    let mut goes_on = false;
+    let mut in_shell_block = false;
+    let mut in_heredoc = false;
+    let mut continues_previous = false;
     for (number, line) in text.lines().enumerate() {
         if line.starts_with("```") {
-            inside = line == "```sh";
+            in_shell_block = line == "```sh";
             continue;
         }
-        if !inside {
+        if !in_shell_block {
             continue;
         }
-        if heredoc {
-            heredoc = line != "END";
+        if in_heredoc {
+            in_heredoc = line != "END";
             continue;
         }
 
-        heredoc = line.contains("<<END");
-        let (part, more) = line.strip_suffix('\\').map_or((line, false), |part| (part, true));
-        match lines.last_mut().filter(|_| goes_on) {
-            Some((_, last)) => last.push_str(part),
-            None => lines.push((number + 1, part.to_owned())),
+        in_heredoc = line.contains("<<END");
+        let (part, has_backslash) =
+            line.strip_suffix('\\').map_or((line, false), |part| (part, true));
+        match lines.last_mut() {
+            Some((_, last)) if continues_previous => last.push_str(part),
+            Some(_) | None => lines.push((number + 1, part.to_owned())),
         }
 
-        goes_on = more;
+        continues_previous = has_backslash;
     }
 
     lines
 }
 
-/// Why a command is none, if it is none.
+/// Returns the error with which the program `words[0]` rejects the arguments after it, or `None` if
+/// it accepts them.
 fn refusal(words: &[String]) -> Option<String> {
     if words[0] == "saltern" {
         let parsed = Cli::try_parse_from(words);
@@ -148,6 +160,7 @@ fn refusal(words: &[String]) -> Option<String> {
     (!output.status.success()).then(|| String::from_utf8_lossy(&output.stderr).into_owned())
 }
 
+/// Returns the paths of the documents whose commands are checked, including all runbooks.
 fn documents() -> Vec<PathBuf> {
     let mut documents = [
         "README.md",
@@ -161,30 +174,31 @@ fn documents() -> Vec<PathBuf> {
         .expect("runbooks")
         .flatten()
         .map(|page| page.path());
-    documents.extend(pages.filter(|page| page.extension().is_some_and(|end| end == "md")));
+    documents
+        .extend(pages.filter(|page| page.extension().is_some_and(|extension| extension == "md")));
     documents.sort();
     documents
 }
 
 #[test]
 fn every_command_in_the_documents_is_known() {
-    let mut wrong = Vec::new();
-    let mut looked = 0;
+    let mut errors = Vec::new();
+    let mut checked = 0;
     for document in documents() {
         let text = std::fs::read_to_string(&document).expect("a document");
         let name = document.file_name().unwrap_or_default().to_string_lossy().into_owned();
         for (number, line) in shell_lines(&text) {
             for words in commands(&line) {
-                looked += 1;
-                if let Some(cause) = refusal(&words) {
-                    wrong.push(format!("{name}:{number}: {}: {cause}", words.join(" ")));
+                checked += 1;
+                if let Some(error) = refusal(&words) {
+                    errors.push(format!("{name}:{number}: {}: {error}", words.join(" ")));
                 }
             }
         }
     }
 
-    assert!(looked > 60, "only {looked} commands were found");
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    assert!(checked > 60, "only {checked} commands were found");
+    assert!(errors.is_empty(), "{}", errors.join("\n"));
 }
 
 #[test]
@@ -217,6 +231,7 @@ fn every_runbook_is_in_the_index_and_says_what_to_type() {
 
 #[test]
 fn every_example_in_the_help_is_known() {
+    /// Collects the example command lines from the help of `command` and all its subcommands.
     fn examples(command: &clap::Command, out: &mut Vec<String>) {
         let after = command.get_after_help().map(ToString::to_string).unwrap_or_default();
         let joined = after.replace("\\\n", " ");
@@ -236,17 +251,17 @@ fn every_example_in_the_help_is_known() {
         examples(&salt_command.command(), &mut lines);
     }
 
-    let mut wrong = Vec::new();
+    let mut errors = Vec::new();
     for line in &lines {
         for words in commands(line).iter().filter(|words| words[0] != "saltern-master") {
-            if let Some(cause) = refusal(words) {
-                wrong.push(format!("{line}: {cause}"));
+            if let Some(error) = refusal(words) {
+                errors.push(format!("{line}: {error}"));
             }
         }
     }
 
     assert!(lines.len() > 40, "only {} examples were found", lines.len());
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    assert!(errors.is_empty(), "{}", errors.join("\n"));
 }
 
 #[test]

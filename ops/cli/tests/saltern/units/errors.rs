@@ -1,18 +1,20 @@
-//! Every error message of the programs has a test that provokes it, or a line that says why not.
+//! Checks that every error message in the programs is triggered by some test, or is listed in
+//! `unprovoked.txt` with a reason.
 //!
-//! A message counts as provoked when a text of some test holds a part of it, or is a part of it:
-//! that is how tests look for messages. Below the command line they often look for the error
-//! itself: `Enum::Variant`, or the name of a struct. Messages are what stands behind one of
-//! [`OPENINGS`].
+//! The check works on the source text. A message is a string literal that follows one of the
+//! `MESSAGE_PREFIXES`. It counts as tested if a string in some test contains a part of it, or is
+//! contained in a part of it, since that is how tests look for messages. Tests of library crates
+//! often match on the error's type instead, so mentioning its `Enum::Variant` or struct name counts
+//! too.
 
 use super::root;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-/// Shortest part of a message that says which one it is, in bytes.
+/// The minimum length in bytes of a text fragment that is taken to identify a message.
 const PART_MIN: usize = 8;
 
-/// Where messages are: everything that is installed, and what it stands on.
+/// The directories that are searched for messages: all installed programs and their libraries.
 const CODE: &[&str] = &[
     "ops/cli/src",
     "ops/client/src",
@@ -43,7 +45,7 @@ const CODE: &[&str] = &[
     "pubsub/wire/src",
 ];
 
-/// Where tests are, beside those within the code.
+/// The directories that hold tests, in addition to the test modules in the source directories.
 const TESTS: [&str; 10] = [
     "ops/cli/tests/saltern",
     "cluster/tests",
@@ -57,7 +59,7 @@ const TESTS: [&str; 10] = [
     "jepsen/tests",
 ];
 
-/// What stands before a message.
+/// The pieces of code that directly precede an error message's string literal.
 const OPENINGS: [&str; 21] = [
     ERROR,
     "CliError::Usage(",
@@ -82,15 +84,16 @@ const OPENINGS: [&str; 21] = [
     "contradiction(",
 ];
 
-/// What stands before the message of an error that has a name.
+/// The attribute that precedes the message of a `thiserror` struct or variant.
 const ERROR: &str = "#[error(";
 
-/// What stands before the tests of a file.
+/// The attribute that precedes a file's test module.
 const TEST: &str = "#[cfg(test)]";
 
+/// The messages that no test triggers. Each line holds a part of a message, a tab, and the reason.
 const UNPROVOKED: &str = include_str!("unprovoked.txt");
 
-/// Every file in a directory and below it.
+/// Appends the paths of all files in `dir` and its subdirectories to `found`.
 fn files(dir: &Path, found: &mut Vec<PathBuf>) {
     for entry in std::fs::read_dir(dir).expect("a directory").flatten() {
         let path = entry.path();
@@ -102,13 +105,17 @@ fn files(dir: &Path, found: &mut Vec<PathBuf>) {
     }
 }
 
+/// Appends the paths of all Rust files in `dir` and its subdirectories to `found`.
 fn sources(dir: &Path, found: &mut Vec<PathBuf>) {
     let mut all = Vec::new();
     files(dir, &mut all);
-    found.extend(all.into_iter().filter(|path| path.extension().is_some_and(|end| end == "rs")));
+    found.extend(
+        all.into_iter().filter(|path| path.extension().is_some_and(|extension| extension == "rs")),
+    );
 }
 
-/// The code of a file, and its tests.
+/// Reads a Rust file and returns its product code and its test code, in that order. Either may be
+/// empty.
 fn halves(path: &Path) -> (String, String) {
     let text = std::fs::read_to_string(path).expect("a source");
     let in_tests = path.components().any(|part| part.as_os_str() == "tests");
@@ -117,15 +124,19 @@ fn halves(path: &Path) -> (String, String) {
         return (String::new(), text);
     }
 
-    let begins = |at: &usize| text[at + TEST.len()..].trim_start().starts_with("mod tests {");
-    match text.match_indices(TEST).map(|(at, _)| at).find(begins) {
+    let begins_test_module =
+        |at: &usize| text[at + TEST.len()..].trim_start().starts_with("mod tests {");
+    match text.match_indices(TEST).map(|(at, _)| at).find(begins_test_module) {
         Some(at) => (text[..at].to_owned(), text[at..].to_owned()),
         None => (text, String::new()),
     }
 }
 
-/// The text literal at the beginning of `code`, behind at most the code of a failure, `format!(`
-/// and blanks; escapes are left but for quotes and ends of lines.
+/// Parses the string literal at the start of `code`, or returns `None` if there is none.
+///
+/// The literal may be preceded by whitespace, `&`, `(`, an `ApiErrorCode` argument and `format!(`.
+/// Line continuations and `\n` are resolved, and any other escape yields the character after the
+/// backslash.
 fn literal(code: &str) -> Option<String> {
     let code = code.trim_start().trim_start_matches(['&', '(']).trim_start();
     let code = match code.strip_prefix("ApiErrorCode::") {
@@ -152,7 +163,8 @@ fn literal(code: &str) -> Option<String> {
     }
 }
 
-/// Parts of a message between what is filled in.
+/// Splits a message at its `{…}` placeholders. Returns the fixed fragments that are long enough to
+/// identify the message, without surrounding whitespace and punctuation.
 fn parts(message: &str) -> Vec<String> {
     let mut parts = vec![String::new()];
     let mut depth = 0;
@@ -168,15 +180,15 @@ fn parts(message: &str) -> Vec<String> {
         }
     }
 
-    let between = |c: char| c.is_whitespace() || ",;:.".contains(c);
+    let is_separator = |c: char| c.is_whitespace() || ",;:.".contains(c);
     parts
         .iter()
-        .map(|part| part.trim_matches(between).to_owned())
+        .map(|part| part.trim_matches(is_separator).to_owned())
         .filter(|part| part.len() >= PART_MIN)
         .collect()
 }
 
-/// Every text literal of some code.
+/// Returns all string literals in `code` that are long enough to identify a message.
 fn literals(code: &str) -> BTreeSet<String> {
     code.match_indices('"')
         .filter_map(|(at, _)| literal(&code[at..]))
@@ -184,24 +196,30 @@ fn literals(code: &str) -> BTreeSet<String> {
         .collect()
 }
 
-/// The name of the error whose message begins at `at`: `Enum::Variant`, or that of a struct.
+/// Returns the name of the error whose `#[error(…)]` attribute begins at byte `at` of `code`. The
+/// name is `Enum::Variant` or a struct's name.
 fn name(code: &str, at: usize) -> Option<String> {
-    let word = |text: &str| {
+    let first_word = |text: &str| {
         text.split(|c: char| !c.is_alphanumeric()).next().unwrap_or_default().to_owned()
     };
-    let behind = code[at..].split_once(")]\n")?.1;
-    let line = behind.lines().map(str::trim).find(|line| !line.starts_with(['/', '#']))?;
+    let after_attribute = code[at..].split_once(")]\n")?.1;
+    let line = after_attribute.lines().map(str::trim).find(|line| !line.starts_with(['/', '#']))?;
     let line = line
         .trim_start_matches("pub(crate) ")
         .trim_start_matches("pub(super) ")
         .trim_start_matches("pub ");
     match line.strip_prefix("struct ") {
-        Some(name) => Some(word(name)),
-        None => Some(format!("{}::{}", word(code[..at].rsplit_once("enum ")?.1), word(line))),
+        Some(name) => Some(first_word(name)),
+        None => Some(format!(
+            "{}::{}",
+            first_word(code[..at].rsplit_once("enum ")?.1),
+            first_word(line)
+        )),
     }
 }
 
-/// The messages of some code, with the names of those that have one.
+/// Returns the error messages in `code` that have more than one word. A `thiserror` message comes
+/// with the name of its struct or variant.
 fn messages(code: &str) -> Vec<(String, Option<String>)> {
     let found = OPENINGS.iter().flat_map(|opening| code.match_indices(opening));
     found
@@ -213,15 +231,19 @@ fn messages(code: &str) -> Vec<(String, Option<String>)> {
         .collect()
 }
 
-/// Everything that tests say: their texts, and the scripts of state machines, whose lines are
-/// answers.
+/// The text of all tests, in which the check searches for error messages. It includes test scripts,
+/// such as the state machine's, whose lines hold expected responses.
 struct Said {
+    /// The Rust source of all tests.
     code: String,
+    /// The tests' string literals and the scripts' lines.
     texts: BTreeSet<String>,
+    /// All of `texts` joined into one string, for fast substring searches.
     all: String,
 }
 
 impl Said {
+    /// Builds the corpus from the tests' Rust source and the script files in the repository.
     fn of(code: String) -> Self {
         let mut texts = literals(&code);
         let mut scripts = Vec::new();
@@ -242,61 +264,76 @@ impl Said {
         Self { code, texts, all }
     }
 
-    /// Whether a test looks for the error of this name, or for one of these parts of its message.
-    fn provokes(&self, parts: &[String], name: Option<&str>) -> bool {
+    /// Returns whether some test mentions the error's `name` or matches one of the message's fixed
+    /// `fragments`. A message without fragments cannot be identified and counts as covered.
+    fn provokes(&self, fragments: &[String], name: Option<&str>) -> bool {
         let is_named = |name: &str| {
             self.code
                 .match_indices(name)
                 .any(|(at, _)| !self.code[at + name.len()..].starts_with(char::is_alphanumeric))
         };
-        parts.is_empty()
-            || parts.iter().any(|part| self.all.contains(part.as_str()))
+        fragments.is_empty()
+            || fragments.iter().any(|fragment| self.all.contains(fragment.as_str()))
             || name.is_some_and(is_named)
-            || parts.iter().any(|part| self.texts.iter().any(|text| part.contains(text.as_str())))
+            || fragments
+                .iter()
+                .any(|fragment| self.texts.iter().any(|text| fragment.contains(text.as_str())))
     }
 }
 
 #[test]
 fn every_message_is_provoked_or_listed() {
+    // Collect all messages, and the test modules that are in the same files.
     let mut files = Vec::new();
     let mut tests = String::new();
     let mut found = BTreeMap::new();
-    CODE.iter().for_each(|dir| sources(&root().join(dir), &mut files));
+    for dir in CODE {
+        sources(&root().join(dir), &mut files);
+    }
     for file in &files {
         let (code, test) = halves(file);
         tests += &test;
         found.extend(messages(&code));
     }
 
-    let mut others = Vec::new();
-    TESTS.iter().for_each(|dir| sources(&root().join(dir), &mut others));
+    // Add the integration tests.
+    let mut test_files = Vec::new();
+    for dir in TESTS {
+        sources(&root().join(dir), &mut test_files);
+    }
 
-    // The checks of the repository run none of our programs, so their texts provoke nothing.
-    others.retain(|file| !file.to_string_lossy().contains("jepsen/tests/tidy"));
-    for file in others.iter().filter(|file| !file.ends_with("units/errors.rs")) {
+    // The `tidy` checks run none of the programs, so their strings do not count.
+    test_files.retain(|file| !file.to_string_lossy().contains("jepsen/tests/tidy"));
+    for file in test_files.iter().filter(|file| !file.ends_with("units/errors.rs")) {
         tests += &std::fs::read_to_string(file).expect("a source");
     }
 
-    let said = Said::of(tests);
+    let corpus = Said::of(tests);
     let listed: Vec<(&str, &str)> = UNPROVOKED
         .lines()
         .filter(|line| !line.starts_with('#'))
         .filter_map(|line| line.split_once('\t'))
         .collect();
 
-    // A part that several messages share does not show which of them a test has met.
-    let is_own =
+    // A fragment that several messages share does not show which of them a test triggered. Use only
+    // a message's unique fragments, if it has any.
+    let is_unique =
         |part: &String| found.keys().filter(|message| message.contains(part.as_str())).count() == 1;
-    let own = |message: &str| {
+    let identifying_fragments = |message: &str| {
         let parts = parts(message);
-        if parts.iter().any(is_own) { parts.into_iter().filter(is_own).collect() } else { parts }
+        if parts.iter().any(is_unique) {
+            parts.into_iter().filter(is_unique).collect()
+        } else {
+            parts
+        }
     };
 
     let is_listed = |message: &str| listed.iter().any(|(part, _)| message.contains(part));
     let missing: Vec<&String> = found
         .iter()
         .filter(|(message, name)| {
-            !is_listed(message) && !said.provokes(&own(message), name.as_deref())
+            !is_listed(message)
+                && !corpus.provokes(&identifying_fragments(message), name.as_deref())
         })
         .map(|(message, _)| message)
         .collect();
@@ -306,6 +343,7 @@ fn every_message_is_provoked_or_listed() {
         "no test provokes these, and unprovoked.txt does not say why: {missing:#?}"
     );
 
+    // Every entry of `unprovoked.txt` must still match a message and give a reason.
     for (part, reason) in listed {
         assert!(
             found.keys().any(|message| message.contains(part)),

@@ -1,5 +1,5 @@
-//! What is installed and what is written down for operators: units that systemd takes, packages
-//! that land where they should, and commands in documents that the programs know.
+//! Tests of the files that are shipped with the programs: the systemd units, the Debian packages,
+//! and the commands in the documentation. `errors` also checks that every error message has a test.
 
 mod commands;
 mod errors;
@@ -9,12 +9,13 @@ mod systemd;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
-/// The repository.
+/// Returns the root directory of the repository.
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
 }
 
-/// Runs a program of the system that `ops/setup --tests` installs.
+/// Runs a system program in the repository's root and returns its output. Panics if the program is
+/// missing, in which case `ops/setup --tests` installs it.
 fn run(program: &str, arguments: &[&str]) -> Output {
     let output = Command::new(program)
         .args(arguments)
@@ -27,12 +28,12 @@ fn run(program: &str, arguments: &[&str]) -> Output {
     })
 }
 
-/// Programs of administrators are not on every user's path.
+/// Returns `PATH` extended with the `sbin` directories, which not every user has on it.
 fn path() -> String {
     format!("{}:/usr/sbin:/sbin", std::env::var("PATH").unwrap_or_default())
 }
 
-/// Both streams, for messages.
+/// Formats a command's exit code, stdout and stderr as one string.
 fn said(output: &Output) -> String {
     let out = String::from_utf8_lossy(&output.stdout);
     let err = String::from_utf8_lossy(&output.stderr);

@@ -1,5 +1,6 @@
-//! The packages: made without the network out of what is built, clean by lintian, and installed by
-//! dpkg into an empty root, where everything lands where Debian wants it.
+//! Tests the Debian packages. They are built offline from the compiled programs, checked with
+//! lintian, and installed with dpkg into an empty root directory, where every file must be in its
+//! standard location.
 
 use super::{path, root, run, said};
 use saltern_lab::fleet::binaries::Binaries;
@@ -9,11 +10,12 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// What lintian is not asked here: programs built for tests may use a RocksDB that ops/setup
-/// fetched. `ops/package` compiles it, which the last test here shows.
+/// The lintian tag that is suppressed here, because test builds may link to a RocksDB library that
+/// `ops/setup` fetched. Real packages have RocksDB compiled in, which another test in this file
+/// checks.
 const SUPPRESSED: &str = "custom-library-search-path";
 
-/// What must be there after an installation, with its mode.
+/// The paths that must exist after installing the packages, each with its file mode.
 const LANDS: [(&str, u32); 25] = [
     ("usr/bin/saltern", 0o755),
     ("usr/bin/saltern-master", 0o755),
@@ -42,7 +44,7 @@ const LANDS: [(&str, u32); 25] = [
     ("var/lib/saltern/minion", 0o700),
 ];
 
-/// Makes the packages out of the programs beside this test.
+/// Builds the Debian packages in `dir` from the already compiled programs, and returns their paths.
 fn made(dir: &Path) -> Vec<PathBuf> {
     let built = Binaries::find().expect("cargo build --workspace --bins");
     let from = built.cli.parent().expect("a directory").display().to_string();
@@ -69,7 +71,7 @@ fn packages_are_clean_and_land_where_they_should() {
 
 fn lintian_finds_no_error(packages: &[PathBuf]) {
     let files: Vec<String> = packages.iter().map(|package| package.display().to_string()).collect();
-    let mut words = vec![
+    let mut arguments = vec![
         "--fail-on",
         "error",
         "--allow-root",
@@ -79,14 +81,14 @@ fn lintian_finds_no_error(packages: &[PathBuf]) {
         SUPPRESSED,
     ];
 
-    words.extend(files.iter().map(String::as_str));
-    let output = run("lintian", &words);
+    arguments.extend(files.iter().map(String::as_str));
+    let output = run("lintian", &arguments);
     assert!(output.status.success(), "{}", said(&output));
 }
 
-/// dpkg, with an empty root and a database of its own. Scripts run on this machine and are told the
-/// root.
-fn dpkg(scratch: &Path, words: &[&str]) -> std::process::Output {
+/// Runs dpkg with `scratch` as its root directory and database. Maintainer scripts run without a
+/// chroot, and dpkg passes them the root.
+fn dpkg(scratch: &Path, arguments: &[&str]) -> std::process::Output {
     let mut command = Command::new("dpkg");
     command.arg(format!("--root={}", scratch.display()));
 
@@ -98,13 +100,15 @@ fn dpkg(scratch: &Path, words: &[&str]) -> std::process::Output {
     ]);
 
     command
-        .args(words)
+        .args(arguments)
         .env("PATH", path())
         .env("DEBIAN_FRONTEND", "noninteractive")
         .env("LC_ALL", "C");
     command.output().expect("dpkg is part of every Debian")
 }
 
+/// Prepares `scratch` as a minimal root directory, installs `packages` into it, and checks that
+/// dpkg lists all three.
 fn install(scratch: &Path, packages: &[PathBuf]) {
     for inner in
         ["var/lib/dpkg/info", "var/lib/dpkg/updates", "var/lib/dpkg/triggers", "etc", "run"]
@@ -121,27 +125,31 @@ fn install(scratch: &Path, packages: &[PathBuf]) {
     }
 
     let files: Vec<String> = packages.iter().map(|package| package.display().to_string()).collect();
-    let words: Vec<&str> =
+    let arguments: Vec<&str> =
         std::iter::once("--install").chain(files.iter().map(String::as_str)).collect();
-    let output = dpkg(scratch, &words);
+    let output = dpkg(scratch, &arguments);
     assert!(output.status.success(), "{}", said(&output));
 
-    let known = String::from_utf8_lossy(&dpkg(scratch, &["--get-selections"]).stdout).into_owned();
+    let selections =
+        String::from_utf8_lossy(&dpkg(scratch, &["--get-selections"]).stdout).into_owned();
     assert!(
         ["saltern\t", "saltern-master\t", "saltern-minion\t"]
             .iter()
-            .all(|name| known.contains(name)),
-        "{known}"
+            .all(|name| selections.contains(name)),
+        "{selections}"
     );
 }
 
+/// Checks the locations, modes and owners of the files that were installed under `scratch`.
 fn everything_lands(scratch: &Path) {
-    for (place, mode) in LANDS {
-        let metadata = std::fs::metadata(scratch.join(place))
-            .unwrap_or_else(|error| panic!("{place}: {error}"));
-        assert_eq!(metadata.permissions().mode() & 0o7777, mode, "the mode of {place}");
+    for (relative_path, mode) in LANDS {
+        let metadata = std::fs::metadata(scratch.join(relative_path))
+            .unwrap_or_else(|error| panic!("{relative_path}: {error}"));
+        assert_eq!(metadata.permissions().mode() & 0o7777, mode, "the mode of {relative_path}");
     }
 
+    // Salt's program names are links to `saltern`. They are kept out of `/usr/bin`, so that Salt's
+    // own package can be installed too.
     for name in ["salt", "salt-key", "salt-run", "salt-call", "salt-cp"] {
         let link = scratch.join("usr/lib/saltern/bin").join(name);
         let target = std::fs::canonicalize(&link)
@@ -157,16 +165,19 @@ fn everything_lands(scratch: &Path) {
         );
     }
 
-    // The master's data belongs to its own user, which the package made; the minion's to root.
-    let number = user_of_masters(scratch);
-    let owner = |place: &str| std::fs::metadata(scratch.join(place)).expect(place).uid();
+    // The master's data belongs to the user that the package created, and the minion's to root.
+    let master_uid = user_of_masters(scratch);
+    let owner = |relative_path: &str| {
+        std::fs::metadata(scratch.join(relative_path)).expect(relative_path).uid()
+    };
     assert_eq!(
         (owner("var/lib/saltern/master"), owner("var/lib/saltern/minion")),
-        (number, owner("etc"))
+        (master_uid, owner("etc"))
     );
 }
 
-/// The number of the user that the package made.
+/// Returns the uid of the `saltern` user that the package created under `scratch`, and checks that
+/// this user cannot log in.
 fn user_of_masters(scratch: &Path) -> u32 {
     let users = std::fs::read_to_string(scratch.join("etc/passwd")).expect("users");
     let entries: BTreeMap<&str, &str> =
@@ -176,17 +187,18 @@ fn user_of_masters(scratch: &Path) -> u32 {
     entry.split(':').nth(2).and_then(|number| number.parse().ok()).expect("a number")
 }
 
-/// As the tutorial says: root runs `init`, then the unit starts the master as the user of masters.
+/// Checks the tutorial's sequence: after root runs `saltern-master init`, the data belongs to the
+/// `saltern` user and that user can read it, as the systemd unit requires.
 fn a_master_that_root_founds_belongs_to_its_user(scratch: &Path) {
     let dir = scratch.join("var/lib/saltern/master");
     let config = scratch.join("etc/saltern/master.yaml");
-    let number = user_of_masters(scratch);
+    let master_uid = user_of_masters(scratch);
 
     let library = library_for_others(scratch);
-    let master = |user: u32, words: &[&str]| {
+    let run_master_as = |user: u32, arguments: &[&str]| {
         let mut command = Command::new(scratch.join("usr/bin/saltern-master"));
         command
-            .args(words)
+            .args(arguments)
             .arg("-c")
             .arg(&config)
             .arg("--data-dir")
@@ -199,25 +211,29 @@ fn a_master_that_root_founds_belongs_to_its_user(scratch: &Path) {
         command.uid(user).gid(user).output().expect("it starts")
     };
 
-    let secret = scratch.join("passphrase");
-    std::fs::write(&secret, "correct horse battery").expect("written");
-    let safe = [scratch.join("root.key"), secret].map(|path| path.display().to_string());
-    let bootstrapped = master(0, &["init", "--root-key", &safe[0], "--passphrase-file", &safe[1]]);
+    // Bootstrap the master as root.
+    let passphrase_file = scratch.join("passphrase");
+    std::fs::write(&passphrase_file, "correct horse battery").expect("written");
+    let root_key = scratch.join("root.key").display().to_string();
+    let passphrase = passphrase_file.display().to_string();
+    let bootstrapped =
+        run_master_as(0, &["init", "--root-key", &root_key, "--passphrase-file", &passphrase]);
     assert!(bootstrapped.status.success(), "{}", said(&bootstrapped));
 
     for entry in std::fs::read_dir(&dir).expect("a directory").flatten() {
         assert_eq!(
             entry.metadata().expect("metadata").uid(),
-            number,
+            master_uid,
             "the owner of {}",
             entry.path().display()
         );
     }
 
-    // Others may pass through the directories above, as they may above an installation's.
+    // Let other users traverse the temporary directory, as they can the parents of a real
+    // installation.
     let home = scratch.parent().expect("a directory");
     std::fs::set_permissions(home, std::fs::Permissions::from_mode(0o755)).expect("its own");
-    let checked = master(number, &["check"]);
+    let checked = run_master_as(master_uid, &["check"]);
     let text = said(&checked);
     assert!(
         text.contains("the credentials") && text.contains("master 1"),
@@ -225,8 +241,9 @@ fn a_master_that_root_founds_belongs_to_its_user(scratch: &Path) {
     );
 }
 
-/// A copy of the RocksDB that programs for tests use, if ops/setup fetched one: it may lie where
-/// only this user looks.
+/// Copies the directory of the master's shared RocksDB library into `scratch` and returns the copy,
+/// or `None` if the master needs no such library. `ops/setup` may have put the original where other
+/// users cannot read it.
 fn library_for_others(scratch: &Path) -> Option<PathBuf> {
     let program = scratch.join("usr/bin/saltern-master").display().to_string();
     let libraries = said(&run("ldd", &[&program]));
@@ -240,7 +257,8 @@ fn library_for_others(scratch: &Path) -> Option<PathBuf> {
     Some(to)
 }
 
-/// The programs as they were installed know themselves.
+/// Checks that the programs installed under `scratch` print their version and help, and that the
+/// manual page renders.
 fn programs_run(scratch: &Path) {
     for program in ["saltern", "saltern-master", "saltern-minion"] {
         let output = Command::new(scratch.join("usr/bin").join(program))
@@ -269,6 +287,8 @@ fn programs_run(scratch: &Path) {
     );
 }
 
+/// Checks that purging the packages removes the programs and their configuration, but keeps the
+/// master's data.
 fn removal_keeps_the_truth(scratch: &Path) {
     let kept = scratch.join("var/lib/saltern/master/identity.key");
     std::fs::write(&kept, "the truth").expect("written");
@@ -278,8 +298,9 @@ fn removal_keeps_the_truth(scratch: &Path) {
     assert!(!scratch.join("etc/saltern/master.yaml").exists(), "a purge takes configuration away");
 }
 
-/// `ops/package` compiles RocksDB into the master. That takes half an hour the first time, and
-/// `ops/test --all` runs this.
+/// A master that is built as `ops/package` builds it has RocksDB linked statically and can
+/// bootstrap a cluster. The first build takes half an hour, so only `ops/test --all` runs this
+/// test.
 #[test]
 fn a_master_as_packages_have_it_carries_rocksdb_inside() {
     let script = std::fs::read_to_string(root().join("ops/package")).expect("a script");
@@ -289,7 +310,7 @@ fn a_master_as_packages_have_it_carries_rocksdb_inside() {
         .find(|line| line.starts_with("export ROCKSDB_COMPILE"))
         .expect("a line");
 
-    // Nothing is optimised: what is looked at is what it is linked with.
+    // Build without optimization, since only the linked libraries matter.
     let build = "cargo build --locked --config 'profile.dev.package.\"*\".opt-level=0' --package \
                  saltern-cluster --bin saltern-master";
     let cache = "${XDG_CACHE_HOME:-$HOME/.cache}/saltern/packaged";
@@ -298,27 +319,32 @@ fn a_master_as_packages_have_it_carries_rocksdb_inside() {
     let output = run("bash", &["-euc", &commands]);
     assert!(output.status.success(), "{}", said(&output));
 
+    // The program must not need a shared RocksDB library.
     let built =
         PathBuf::from(String::from_utf8_lossy(&output.stdout).trim()).join("debug/saltern-master");
     let program = built.display().to_string();
-    let needs = said(&run("readelf", &["--dynamic", &program]));
+    let dynamic_section = said(&run("readelf", &["--dynamic", &program]));
     assert!(
-        needs.contains("libc.so") && !needs.contains("rocksdb") && !needs.contains("RUNPATH"),
-        "{needs}"
+        dynamic_section.contains("libc.so")
+            && !dynamic_section.contains("rocksdb")
+            && !dynamic_section.contains("RUNPATH"),
+        "{dynamic_section}"
     );
 
+    // The built-in RocksDB must work.
     let home = tempfile::tempdir().expect("a directory");
     let data = home.path().join("m1").display().to_string();
-    let secret = home.path().join("passphrase");
+    let passphrase_file = home.path().join("passphrase");
     let root_key = home.path().join("root.key").display().to_string();
-    std::fs::write(&secret, "correct horse battery").expect("written");
-    let safe = ["--root-key", &root_key, "--passphrase-file", &secret.display().to_string()];
+    std::fs::write(&passphrase_file, "correct horse battery").expect("written");
+    let key_options =
+        ["--root-key", &root_key, "--passphrase-file", &passphrase_file.display().to_string()];
     let bootstrapped =
-        run(&program, &[&["init", "--id", "m1", "--data-dir", &data], &safe[..]].concat());
+        run(&program, &[&["init", "--id", "m1", "--data-dir", &data], &key_options[..]].concat());
     assert!(bootstrapped.status.success(), "{}", said(&bootstrapped));
 }
 
-/// The container is made of what the packages are made of.
+/// The `Containerfile` installs the Debian packages and runs the master as the `saltern` user.
 #[test]
 fn the_container_runs_what_is_packaged() {
     let text =

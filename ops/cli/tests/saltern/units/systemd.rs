@@ -1,16 +1,17 @@
-//! The units: systemd takes them, they name programs that are built, and the master's sandbox is
-//! tight.
+//! Tests the systemd units. systemd must accept them, they must start programs that exist, and the
+//! master must be strictly sandboxed.
 
 use super::{root, run, said};
 
-/// Highest exposure of the master, by `systemd-analyze security`; it was 1.4 when this was written.
+/// The highest exposure score that `systemd-analyze security` may give the master's unit. The score
+/// was 1.4 when this limit was set.
 const EXPOSURE_MAX: f64 = 1.5;
 
 fn unit(name: &str) -> String {
     std::fs::read_to_string(root().join("ops/deploy/systemd").join(name)).expect(name)
 }
 
-/// The values of a name in a unit.
+/// Returns the values of all `name=…` lines in the text of a systemd unit.
 fn values<'a>(unit: &'a str, name: &str) -> Vec<&'a str> {
     unit.lines().filter_map(|line| line.strip_prefix(name)?.strip_prefix('=')).collect()
 }
@@ -49,11 +50,14 @@ fn the_master_is_shut_in_and_jobs_outlive_the_minion() {
         ["process"],
         "an upgrade of the agent must not end jobs"
     );
+
+    // The master exits with 65 if its data cannot be trusted, which a restart does not fix.
     assert!(
         values(&master, "RestartPreventExitStatus").concat().contains("65"),
         "data that cannot be trusted stays so"
     );
 
+    // Read the master's score from the summary line of `systemd-analyze security`.
     let unit = root().join("ops/deploy/systemd/saltern-master.service");
     let output = run(
         "systemd-analyze",
@@ -64,8 +68,8 @@ fn the_master_is_shut_in_and_jobs_outlive_the_minion() {
         .lines()
         .find(|line| line.contains("Overall exposure level"))
         .unwrap_or_else(|| panic!("{text}"));
-    let words = line.rsplit(": ").next().unwrap_or_default();
-    let exposure: f64 = words
+    let rating = line.rsplit(": ").next().unwrap_or_default();
+    let exposure: f64 = rating
         .split(' ')
         .next()
         .and_then(|word| word.parse().ok())
@@ -73,8 +77,8 @@ fn the_master_is_shut_in_and_jobs_outlive_the_minion() {
     assert!(exposure <= EXPOSURE_MAX, "{line}");
 }
 
-/// systemd reads every line. Its own units are those of this machine; ours name programs that are
-/// not installed here.
+/// `systemd-analyze verify` accepts every line of both units. `ExecStart` is replaced first,
+/// because the programs are not installed on this machine.
 #[test]
 fn systemd_takes_every_line() {
     let dir = tempfile::tempdir().expect("a directory");
@@ -90,12 +94,12 @@ fn systemd_takes_every_line() {
     let output = run("systemd-analyze", &["verify", "--man=no", &paths[0], &paths[1]]);
     let text = said(&output);
 
-    // What it says of this machine's own units is not ours.
-    let ours: Vec<&str> = text.lines().filter(|line| line.contains("saltern")).collect();
-    assert!(ours.is_empty(), "{ours:#?}");
+    // Ignore complaints about this machine's own units.
+    let complaints: Vec<&str> = text.lines().filter(|line| line.contains("saltern")).collect();
+    assert!(complaints.is_empty(), "{complaints:#?}");
     assert!(output.status.success(), "{text}");
 
-    // A line that it does not know is complained about: the test above would see it.
+    // Verify that an unknown setting does cause a complaint, so that the check above is meaningful.
     std::fs::write(&paths[0], format!("{}\nNoSuchSetting=yes\n", unit("saltern-master.service")))
         .expect("written");
     let text = said(&run("systemd-analyze", &["verify", "--man=no", &paths[0]]));
