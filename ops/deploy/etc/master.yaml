@@ -1,43 +1,51 @@
-# Configuration of saltern-master. Every line is optional; what stands behind # is the default. Unknown names are refused with
-# the line. The environment (SALTERN_MASTER_ID=…) and flags (--id …) come after this file. *.yaml in /etc/saltern/master.d/ are
-# read after it, by name. This file shows the common keys; configuration.md in the documentation lists all.
+# Configuration of saltern-master. Every key is optional, and the commented-out values are defaults
+# or examples. An unknown key is an error, reported with its line number.
+#
+# The files /etc/saltern/master.d/*.yaml are read after this one, in name order. Environment
+# variables (SALTERN_MASTER_ID=…) and flags (--id …) override the files. This file shows the common
+# keys, and configuration.md in the documentation lists all of them.
 
-# This master's name; the host's name unless it is said.
+# This master's name. The default is the host name.
 #id: m1
 
-# The address that minions and the other masters reach this one by. Never 0.0.0.0: it is told to others.
+# The address at which minions and other masters reach this master. It is advertised to them, so it
+# cannot be 0.0.0.0.
 #interface: 192.0.2.1
 
-# The host that minions and the other masters are told, if it is not the interface's. Minions behind a proxy do not need it.
+# The host to advertise to minions and other masters, if it differs from `interface`. Minions behind
+# a proxy do not need it.
 #advertise: m1.example.org
 
-# Where it stands. A cluster survives the loss of a region if its voters are in three.
+# This master's location. A cluster survives the loss of a region if its voters span three regions.
 #region: eu
 #zone: eu-1
 
-# Where this master saves a backup every hour. Under systemd, any directory but /var/backups/saltern needs ReadWritePaths=.
-# There are no scheduled backups unless this is set.
+# The directory for hourly backups. There are no scheduled backups unless this is set. Under
+# systemd, any directory other than /var/backups/saltern needs ReadWritePaths=.
 #backup_dir: /var/backups/saltern
 
-# Settings of the whole cluster. Editing one and restarting this master changes it for all masters, like `saltern config set`.
+# Cluster-wide settings. Editing one and restarting this master changes it for all masters, like
+# `saltern config set`.
 #auto_accept: false
 #keep_jobs_seconds: 86400
 
-# The TCP congestion control algorithm of its connections; `system` leaves the choice to the kernel. See links.md.
+# The TCP congestion control algorithm. `system` uses the kernel's default. See links.md.
 #tcp_congestion: bbr
 
-# Directories that this master watches, on one master only: for example {base: [/srv/salt]}. See files.md.
+# Directories that this master watches, for example {base: [/srv/salt]}. Set them on one master
+# only. See files.md.
 #file_roots: {}
 #pillar_roots: {}
 
-# Files and directories outside those that links may lead to.
+# Files and directories outside the roots that symbolic links may point to.
 #file_link_targets: []
 #pillar_link_targets: []
 
-# MiB from which the repository of files, and that of pillar, takes only small pushes; the same on every master.
+# The size in MiB above which the file or pillar repository accepts only small pushes. Use the same
+# value on every master.
 #repository_mib: 20480
 
-# Git repositories that the leader fetches; the same on every master.
+# Git repositories that the leader fetches. Use the same values on every master.
 #gitfs_remotes: []
 #git_pillar: []
 #gitfs_update_interval: 60

@@ -1,41 +1,44 @@
-# Configuration of saltern-minion. Unknown names are refused with the line. *.yaml in /etc/saltern/minion.d/ are read after it.
-# This file shows the common keys; configuration.md in the documentation lists all.
+# Configuration of saltern-minion. An unknown key is an error, reported with its line number. The
+# files /etc/saltern/minion.d/*.yaml are read after this one. This file shows the common keys, and
+# configuration.md in the documentation lists all of them.
 
-# This minion's id; the host's name unless it is said.
+# This minion's id. The default is the host name.
 #id: web-1
 
-# Some masters of the cluster; it learns the others from them.
+# Some of the cluster's masters. The minion discovers the others through them.
 #master: [m1.example.org, m2.example.org, m3.example.org]
 
-# The port of the masters' fan-out, if it is forwarded under another number; by default each master names its own. For masters
-# that share one host, give a port for each address of `master`: {'gw.example.org:14506': 14505, 'gw.example.org:24506': 24505}.
+# The masters' fan-out port, if it is forwarded under another number. By default, each master
+# advertises its own. If masters share a host, give a port for each address in `master`:
+# {'gw.example.org:14506': 14505, 'gw.example.org:24506': 24505}.
 #publish_port: 4505
 
-# Whom to trust: `saltern cluster status` on a master shows it.
+# The fingerprint of the cluster's CA, as shown by `saltern cluster status` on a master.
 #ca_fingerprint: 64 hexadecimal digits
 
-# States and pillar from directories of this host. They stand in for the masters' with this, and in `salt-call --local`.
+# Local directories for states and pillar. They replace those of the masters if `file_client` is
+# `local`, and in `salt-call --local`.
 #file_client: local
 #file_roots: {base: [/srv/salt]}
 #pillar_roots: {base: [/srv/pillar]}
 
-# Files and directories outside those that links may lead to.
+# Files and directories outside the roots that symbolic links may point to.
 #file_link_targets: []
 #pillar_link_targets: []
 
-# Bytes of the masters' files that are kept between runs.
+# The maximum size in bytes of the cache of files from the masters.
 #file_cache_bytes_max: 2147483648
 
-# The TCP congestion control algorithm of its connections; `system` leaves the choice to the kernel. See links.md.
+# The TCP congestion control algorithm. `system` uses the kernel's default. See links.md.
 #tcp_congestion: bbr
 
-# A new machine brings itself up: `saltern enrolment` says what gets its key accepted.
+# Automatic setup of a new machine. `saltern enrolment` manages the rules that accept its key.
 #autosign_grains: [uuid]
 #startup_states: highstate
 
-# Stock Salt runs what is not built in, such as a tree's own Python.
+# Use stock Salt for functions that are not built in, such as a tree's custom Python modules.
 #salt_bridge: true
 #salt_python: /opt/saltstack/salt/bin/python3
 
-# Beside a salt-minion: refuse every job that may change this host.
+# Reject every job that could change this host. Use this to run next to a salt-minion.
 #shadow: true

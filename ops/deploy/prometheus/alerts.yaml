@@ -1,5 +1,6 @@
-# Alerts of Saltern. `critical` wakes an operator: something is refused or lost now, or the next failure would stop writes.
-# `warning` can wait for the morning. Nothing alerts on a single master's word where another one knows better.
+# Alerting rules for Saltern. A `critical` alert should page an operator: work is being rejected or
+# lost, or the next failure would stop writes. A `warning` can wait until the morning. No alert
+# relies on a single master's view if another master has better information.
 groups:
   - name: saltern
     rules:

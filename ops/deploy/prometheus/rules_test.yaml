@@ -1,11 +1,12 @@
-# `promtool test rules ops/deploy/prometheus/rules_test.yaml`: what wakes an operator, and what must not.
+# Tests of which situations raise an alert and which do not. Run them with:
+# promtool test rules ops/deploy/prometheus/rules_test.yaml
 rule_files:
   - recording.yaml
   - alerts.yaml
 
 evaluation_interval: 15s
 
-# Alerts ask for what the recording rules wrote. Without an order promtool takes the groups as they come.
+# Alerts read the output of recording rules. By default, promtool evaluates groups in any order.
 group_eval_order:
   - saltern-recording
   - saltern

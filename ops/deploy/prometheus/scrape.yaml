@@ -1,11 +1,11 @@
-# How Prometheus scrapes the masters. Add this to its configuration, and replace the targets with your masters.
+# A Prometheus scrape configuration. Add it to your own, and replace the targets with your masters.
 #
-# - Name each master by the host that it advertises: `advertise` in master.yaml, or else `interface`. Its certificate is valid for
-#   that host, also after the master was replaced or has rejoined.
-# - Create the token with `saltern token create prometheus --role viewer --ttl 366d > saltern.token`.
+# - Name each master by the host that it advertises: `advertise` in master.yaml, or else
+#   `interface`. Its certificate is valid for that host, even after a replacement or a rejoin.
+# - Create the token: `saltern token create prometheus --role viewer --ttl 366d > saltern.token`.
 # - saltern-ca.pem is a copy of ca.pem from any master's data directory.
 #
-# A restore from a backup revokes the token and changes ca.pem: replace both files then.
+# Restoring from a backup revokes the token and changes ca.pem, so replace both files afterwards.
 rule_files:
   - recording.yaml
   - alerts.yaml

@@ -1,8 +1,8 @@
-//! The actions of a drill, performed.
+//! Performs the steps of a drill: injects faults and makes changes to the cluster.
 //!
-//! **Invariants.** No master is taken down if, with those already down, too few would be left,
-//! whatever the plan foresaw. Masters know what undoes a change of the whole cluster before it is
-//! made.
+//! Two rules hold regardless of what the plan predicted. A master is never taken down if too few
+//! voters would remain, counting the masters that are still down. And before a cluster-wide change
+//! is made, the masters are told how to undo it.
 
 use crate::clients::{ANSWER_WITHIN, within};
 use crate::guard::Reason;
@@ -31,89 +31,95 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinSet;
 
-/// How long a master may take to come back, beyond the time for which it is taken away.
+/// The maximum time that a master may take to respond again after its planned downtime.
 const BACK_WITHIN: Duration = Duration::from_secs(90);
 
-/// Pause between two looks at something.
+/// The pause between two polls while waiting for a step to take effect or end.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
-/// How long a master may be left alone to answer its strike, beyond what it lasts.
+/// The maximum time to wait for a fault to clear after its duration, for an undo to succeed, or for
+/// a rotated secret to reach all masters.
 const SETTLE_WITHIN: Duration = Duration::from_secs(60);
 
-/// Performs steps.
+/// The executor of a drill's steps, with the state that it needs to perform them safely.
 pub struct Act {
-    /// Writes down what is done.
+    /// The handle for reaching the masters and recording notes.
     pub watcher: Watcher,
-    /// Who is away.
+    /// The masters that the drill has currently taken down or cut off.
     pub gone: Gone,
-    /// Who has to stay.
+    /// The rule for how many voters must stay up.
     pub floor: Floor,
-    /// What is to be undone for the whole cluster.
+    /// The cluster-wide changes that still have to be undone.
     pub owed: Owed,
-    /// The minion that is given up.
+    /// The minion whose key the drill may revoke, if the operator named one.
     pub sacrifice: Option<String>,
-    /// All masters.
+    /// The names of all masters.
     pub masters: Vec<String>,
-    /// Why it cannot go on.
+    /// The first failure that stopped the drill's steps, if any.
     pub failure: Mutex<Option<Reason>>,
 }
 
 impl Act {
-    /// Notes that it cannot go on.
+    /// Records why the drill cannot continue. Only the first reason is kept.
     pub fn fail(&self, reason: Reason) {
         self.failure.lock().get_or_insert(reason);
     }
 
-    /// Why it could not go on.
+    /// Returns the reason why the drill could not continue, or `None` if nothing failed.
     pub fn failed(&self) -> Option<Reason> {
         self.failure.lock().clone()
     }
 
-    /// Performs all steps and waits until what they did is over.
+    /// Performs `steps` in order, each no earlier than its start time, and then waits until all
+    /// their faults have ended. If a step fails, records the failure and skips the remaining steps.
     pub async fn perform(&self, steps: &[Step]) {
         let began = self.watcher.now();
-        let mut lasting = JoinSet::new();
+        let mut fault_tasks = JoinSet::new();
         for step in steps {
-            if let Some(at) = step.at_ms {
-                let passed = self.watcher.now().saturating_sub(began);
-                tokio::time::sleep(Duration::from_millis(at.saturating_sub(passed))).await;
+            if let Some(start_ms) = step.at_ms {
+                let elapsed_ms = self.watcher.now().saturating_sub(began);
+                tokio::time::sleep(Duration::from_millis(start_ms.saturating_sub(elapsed_ms)))
+                    .await;
             }
 
             self.watcher.say(step.description.clone()).await;
-            if let Err(error) = self.step(step, &mut lasting).await {
+            if let Err(error) = self.step(step, &mut fault_tasks).await {
                 self.fail(Reason::Action(format!("{}: {error}", step.description)));
                 self.watcher.say(format!("that could not be done: {error}")).await;
                 break;
             }
         }
 
-        while lasting.join_next().await.is_some() {}
+        while fault_tasks.join_next().await.is_some() {}
     }
 
-    async fn step(&self, step: &Step, lasting: &mut JoinSet<()>) -> Result<(), ClientError> {
-        let lasts = Duration::from_millis(step.for_ms);
+    /// Performs one step. For a fault that continues in the background, adds a task to
+    /// `fault_tasks` that waits for its end.
+    async fn step(&self, step: &Step, fault_tasks: &mut JoinSet<()>) -> Result<(), ClientError> {
+        let duration = Duration::from_millis(step.for_ms);
         match step.kind {
-            ActionKind::Crash | ActionKind::Freeze => self.take_away(step, lasting).await,
+            ActionKind::Crash | ActionKind::Freeze => self.take_away(step, fault_tasks).await,
             ActionKind::Cut | ActionKind::Slow | ActionKind::Disk | ActionKind::Clock => {
-                self.strike(step, lasting).await
+                self.strike(step, fault_tasks).await
             }
             ActionKind::Restart => self.restart(step).await,
             ActionKind::Transfer => self.transfer(step).await,
-            ActionKind::Drain => self.drain(step, lasts).await,
+            ActionKind::Drain => self.drain(step, duration).await,
             ActionKind::RotateSecret => self.rotate(step).await,
-            ActionKind::Revoke => self.revoke(step, lasts).await,
+            ActionKind::Revoke => self.revoke(step, duration).await,
             ActionKind::Restore => {
                 let note = restore::perform(&self.watcher).await.map_err(refused)?;
                 self.watcher.note(note).await;
                 Ok(())
             }
             ActionKind::Wait => {
-                tokio::time::sleep(lasts).await;
+                tokio::time::sleep(duration).await;
                 Ok(())
             }
         }
     }
 
+    /// Builds the request that injects `fault` into a master for `duration_ms` (at least 1 ms).
     fn request(&self, fault: &Fault, duration_ms: u64) -> DrillRequest {
         DrillRequest::Inject {
             drill: self.watcher.drill.clone(),
@@ -122,15 +128,16 @@ impl Act {
         }
     }
 
-    /// Takes masters away, if enough are left: what was to be back by now may not be.
+    /// Marks `masters` as down. Fails if too few voters would remain, which can happen despite the
+    /// plan if a master from an earlier step has not come back yet.
     fn take(&self, masters: &[String]) -> Result<(), ClientError> {
-        let away = self.gone.now();
-        let all: BTreeSet<String> = away.iter().chain(masters).cloned().collect();
-        if !self.floor.bears(&all) {
-            let away: Vec<String> = away.into_iter().collect();
+        let already_down = self.gone.now();
+        let all_down: BTreeSet<String> = already_down.iter().chain(masters).cloned().collect();
+        if !self.floor.bears(&all_down) {
+            let already_down: Vec<String> = already_down.into_iter().collect();
             return Err(refused(format!(
                 "{} not back yet, and too few voters would be left",
-                away.join(", ")
+                already_down.join(", ")
             )));
         }
 
@@ -138,36 +145,44 @@ impl Act {
         Ok(())
     }
 
-    /// Masters whose processes are gone for a while: it is over when each answers again, in
-    /// whichever life.
-    async fn take_away(&self, step: &Step, lasting: &mut JoinSet<()>) -> Result<(), ClientError> {
+    /// Crashes or freezes the step's masters. For each master, adds a task to `fault_tasks` that
+    /// waits until it responds again and then records the end of the fault.
+    async fn take_away(
+        &self,
+        step: &Step,
+        fault_tasks: &mut JoinSet<()>,
+    ) -> Result<(), ClientError> {
         self.take(&step.masters)?;
         let from_ms = self.watcher.now();
         self.begins(from_ms, step).await;
-        let strikes = step.faults.iter().map(|(name, fault)| async move {
-            let before = self.watcher.clients.view(name).await?.started_us;
-            self.watcher.clients.ask(name, &self.request(fault, step.for_ms)).await?;
-            Ok::<_, ClientError>((name.clone(), before))
+
+        // Remember each master's start time, to recognize the new process after a crash.
+        let injections = step.faults.iter().map(|(master_name, fault)| async move {
+            let old_start_us = self.watcher.clients.view(master_name).await?.started_us;
+            self.watcher.clients.ask(master_name, &self.request(fault, step.for_ms)).await?;
+            Ok::<_, ClientError>((master_name.clone(), old_start_us))
         });
 
-        for struck in futures::future::join_all(strikes).await {
-            let (name, before) = struck?;
+        for injected in futures::future::join_all(injections).await {
+            let (master_name, old_start_us) = injected?;
             let watcher = self.watcher.clone();
-            let gone = self.gone.clone();
+            let downed = self.gone.clone();
             let step = step.clone();
-            lasting.spawn(async move {
+            fault_tasks.spawn(async move {
                 tokio::time::sleep(Duration::from_millis(step.for_ms)).await;
-                let to_ms =
-                    is_back(&watcher, &name, (step.kind == ActionKind::Crash).then_some(before))
-                        .await;
-                gone.give_back(std::slice::from_ref(&name));
-                let back = match to_ms {
-                    Some(_) => format!("{name} is back"),
-                    None => format!("{name} is not back {} s later", BACK_WITHIN.as_secs()),
+
+                // A crashed master must return as a new process, a frozen one as the same.
+                let replaced_process = (step.kind == ActionKind::Crash).then_some(old_start_us);
+                let to_ms = is_back(&watcher, &master_name, replaced_process).await;
+                downed.give_back(std::slice::from_ref(&master_name));
+
+                let message = match to_ms {
+                    Some(_) => format!("{master_name} is back"),
+                    None => format!("{master_name} is not back {} s later", BACK_WITHIN.as_secs()),
                 };
-                watcher.say(back).await;
+                watcher.say(message).await;
                 let kind = step.kind.name().to_owned();
-                let masters = vec![name];
+                let masters = vec![master_name];
                 watcher
                     .note(Note::Fault { from_ms, to_ms, kind, masters, words: step.description })
                     .await;
@@ -177,8 +192,11 @@ impl Act {
         Ok(())
     }
 
-    /// Faults that masters suffer while they go on.
-    async fn strike(&self, step: &Step, lasting: &mut JoinSet<()>) -> Result<(), ClientError> {
+    /// Injects a fault under which the masters keep running: a cut or slow link, a full disk or a
+    /// wrong clock. Adds a task to `fault_tasks` that waits for the fault to clear and records its
+    /// end.
+    async fn strike(&self, step: &Step, fault_tasks: &mut JoinSet<()>) -> Result<(), ClientError> {
+        // A master that is cut off cannot vote, so it counts as down.
         let is_cut = step.kind == ActionKind::Cut;
         if is_cut {
             self.take(&step.masters)?;
@@ -186,37 +204,36 @@ impl Act {
 
         let from_ms = self.watcher.now();
         self.begins(from_ms, step).await;
-        let strikes = step.faults.iter().map(|(name, fault)| async move {
-            self.watcher.clients.ask(name, &self.request(fault, step.for_ms)).await
+        let injections = step.faults.iter().map(|(master_name, fault)| async move {
+            self.watcher.clients.ask(master_name, &self.request(fault, step.for_ms)).await
         });
-        for struck in futures::future::join_all(strikes).await {
-            drop(struck?);
+        for injected in futures::future::join_all(injections).await {
+            drop(injected?);
         }
 
+        // In the background, wait for the fault's duration and then until no master reports it.
         let watcher = self.watcher.clone();
-        let gone = self.gone.clone();
+        let downed = self.gone.clone();
         let step = step.clone();
-        lasting.spawn(async move {
-            let patience = Duration::from_millis(step.for_ms) + SETTLE_WITHIN;
+        fault_tasks.spawn(async move {
+            let timeout = Duration::from_millis(step.for_ms) + SETTLE_WITHIN;
             tokio::time::sleep(Duration::from_millis(step.for_ms)).await;
 
-            let over = async {
-                for (name, fault) in &step.faults {
-                    while !watcher
-                        .clients
-                        .view(name)
-                        .await
-                        .is_ok_and(|view| view.faults.iter().all(|held| held.fault != *fault))
-                    {
-                        tokio::time::sleep(LOOK_EVERY).await;
+            let cleared =
+                async {
+                    for (master_name, fault) in &step.faults {
+                        while !watcher.clients.view(master_name).await.is_ok_and(|view| {
+                            view.faults.iter().all(|active| active.fault != *fault)
+                        }) {
+                            tokio::time::sleep(LOOK_EVERY).await;
+                        }
                     }
-                }
-                watcher.now()
-            };
+                    watcher.now()
+                };
 
-            let to_ms = tokio::time::timeout(patience, over).await.ok();
+            let to_ms = tokio::time::timeout(timeout, cleared).await.ok();
             if is_cut {
-                gone.give_back(&step.masters);
+                downed.give_back(&step.masters);
             }
 
             watcher.say(format!("over: {}", step.description)).await;
@@ -229,24 +246,28 @@ impl Act {
         Ok(())
     }
 
+    /// Restarts the step's masters one at a time, waiting for a healthy cluster after each. Fails
+    /// if a master does not come back or the cluster does not recover, and then leaves the other
+    /// masters running.
     async fn restart(&self, step: &Step) -> Result<(), ClientError> {
-        for (name, fault) in &step.faults {
+        for (master_name, fault) in &step.faults {
             let from_ms = self.watcher.now();
-            let before = self.watcher.clients.view(name).await?.started_us;
-            self.take(std::slice::from_ref(name))?;
-            self.watcher.clients.ask(name, &self.request(fault, 1)).await?;
-            let to_ms = is_back(&self.watcher, name, Some(before)).await;
-            self.gone.give_back(std::slice::from_ref(name));
+            let old_start_us = self.watcher.clients.view(master_name).await?.started_us;
+            self.take(std::slice::from_ref(master_name))?;
+            self.watcher.clients.ask(master_name, &self.request(fault, 1)).await?;
+            let to_ms = is_back(&self.watcher, master_name, Some(old_start_us)).await;
+            self.gone.give_back(std::slice::from_ref(master_name));
+
             let kind = "restart".to_owned();
-            let masters = vec![name.clone()];
-            let words = format!("{name} was restarted in order");
+            let masters = vec![master_name.clone()];
+            let words = format!("{master_name} was restarted in order");
             self.watcher
                 .note(Note::Fault { from_ms, to_ms, kind, masters, words: words.clone() })
                 .await;
 
             if to_ms.is_none() {
                 let message = format!(
-                    "{name} did not come back within {} s: the others are left as they are",
+                    "{master_name} did not come back within {} s: the others are left as they are",
                     BACK_WITHIN.as_secs()
                 );
                 return Err(refused(message));
@@ -254,10 +275,11 @@ impl Act {
 
             self.watcher.say(words).await;
 
-            // The next one goes when this one is one of them again.
-            if let Err(cause) = crate::well::wait(&self.watcher.clients, BACK_WITHIN, None).await {
+            // Restart the next master only after this one has rejoined and caught up.
+            if let Err(problem) = crate::well::wait(&self.watcher.clients, BACK_WITHIN, None).await
+            {
                 return Err(refused(format!(
-                    "after the restart of {name} the cluster is not well: {cause}"
+                    "after the restart of {master_name} the cluster is not well: {problem}"
                 )));
             }
         }
@@ -265,21 +287,23 @@ impl Act {
         Ok(())
     }
 
+    /// Transfers leadership to the step's first master, or lets the cluster choose if the step
+    /// names none.
     async fn transfer(&self, step: &Step) -> Result<(), ClientError> {
         let request = TransferRequest { to: step.masters.first().cloned(), dry_run: false };
         let from_ms = self.watcher.now();
         let mut client = self.watcher.clients.any();
-        let answer = within(
+        let response = within(
             ANSWER_WITHIN * 3,
             client.post::<_, TransferAnswer>("/v1/cluster/transfer-leader", &request),
         )
         .await?;
-        self.watcher.say(format!("{} leads", answer.value.to)).await;
-        self.done(from_ms, step, vec![answer.value.to]).await;
+        self.watcher.say(format!("{} leads", response.value.to)).await;
+        self.done(from_ms, step, vec![response.value.to]).await;
         Ok(())
     }
 
-    /// A fault whose end is not known yet.
+    /// Records that the fault of `step` began at `from_ms`, with no end time yet.
     async fn begins(&self, from_ms: u64, step: &Step) {
         let kind = step.kind.name().to_owned();
         let masters = step.masters.clone();
@@ -287,6 +311,7 @@ impl Act {
         self.watcher.note(Note::Fault { from_ms, to_ms: None, kind, masters, words }).await;
     }
 
+    /// Records that `step` affected `masters` from `from_ms` until now.
     async fn done(&self, from_ms: u64, step: &Step, masters: Vec<String>) {
         let to_ms = Some(self.watcher.now());
         let kind = step.kind.name().to_owned();
@@ -294,28 +319,35 @@ impl Act {
         self.watcher.note(Note::Fault { from_ms, to_ms, kind, masters, words }).await;
     }
 
-    /// Before a cluster-wide change, tells the reachable masters how to undo it, so that they can
-    /// do so if this program dies.
+    /// Tells all masters that are up how to undo a cluster-wide change, before it is made. They can
+    /// then undo it if this program dies. Fails if one of them does not acknowledge.
     async fn owe(&self, undo: Undo) -> Result<(), ClientError> {
         self.owed.add(undo);
-        let away = self.gone.now();
-        let word = self.owed.word();
+        let down = self.gone.now();
+        let renewal = self.owed.word();
 
-        // A master that is down learns it with the next lease renewal.
-        let there: Vec<String> =
-            self.watcher.clients.names().into_iter().filter(|name| !away.contains(name)).collect();
-        let told = there.iter().map(|name| self.watcher.clients.ask(name, &word));
-        futures::future::try_join_all(told).await.map(drop)
+        // A master that is down gets the undo list with its next lease renewal.
+        let up: Vec<String> = self
+            .watcher
+            .clients
+            .names()
+            .into_iter()
+            .filter(|master_name| !down.contains(master_name))
+            .collect();
+        let requests = up.iter().map(|master_name| self.watcher.clients.ask(master_name, &renewal));
+        futures::future::try_join_all(requests).await.map(drop)
     }
 
-    /// Undoes something at its time, so that the end need not.
+    /// Undoes a cluster-wide change now and removes it from the pending undos, so that the end of
+    /// the drill need not undo it.
     async fn undo(&self, undo: &Undo) -> Result<(), ClientError> {
         undo::perform(undo, &self.watcher.clients, SETTLE_WITHIN).await?;
         self.owed.settle(undo);
         Ok(())
     }
 
-    async fn drain(&self, step: &Step, lasts: Duration) -> Result<(), ClientError> {
+    /// Drains the step's masters, waits for `duration`, and undrains them.
+    async fn drain(&self, step: &Step, duration: Duration) -> Result<(), ClientError> {
         let from_ms = self.watcher.now();
         for master in &step.masters {
             self.owe(Undo::Undrain { master: master.clone() }).await?;
@@ -330,7 +362,7 @@ impl Act {
             .await?;
         }
 
-        tokio::time::sleep(lasts).await;
+        tokio::time::sleep(duration).await;
         for master in &step.masters {
             self.undo(&Undo::Undrain { master: master.clone() }).await?;
         }
@@ -339,20 +371,23 @@ impl Act {
         Ok(())
     }
 
+    /// Rotates the cluster's secrets and waits until every master holds the new ones.
     async fn rotate(&self, step: &Step) -> Result<(), ClientError> {
         let from_ms = self.watcher.now();
         let mut client = self.watcher.clients.any();
 
-        let nothing = serde_json::json!({});
-        let asked = client.post::<_, SecretsView>("/v1/cluster/rotate-secrets", &nothing);
-        let wanted = within(ANSWER_WITHIN * 4, asked).await?.value.wanted;
-        let held = async {
+        let empty_body = serde_json::json!({});
+        let request = client.post::<_, SecretsView>("/v1/cluster/rotate-secrets", &empty_body);
+        let target_epoch = within(ANSWER_WITHIN * 4, request).await?.value.wanted;
+
+        // Poll until the new epoch is in force and no master lacks it.
+        let distributed = async {
             loop {
                 let mut client = self.watcher.clients.any();
                 if let Ok(view) =
                     within(ANSWER_WITHIN, client.get::<SecretsView>("/v1/cluster/secrets", ""))
                         .await
-                    && view.value.epoch >= wanted
+                    && view.value.epoch >= target_epoch
                     && view.value.missing.is_empty()
                 {
                     return view.value;
@@ -361,14 +396,15 @@ impl Act {
             }
         };
 
-        let late = || {
+        let timed_out = || {
             refused(format!(
-                "not every master holds the secret number {wanted} after {} s",
+                "not every master holds the secret number {target_epoch} after {} s",
                 SETTLE_WITHIN.as_secs()
             ))
         };
 
-        let view = tokio::time::timeout(SETTLE_WITHIN, held).await.map_err(|_| late())?;
+        let view =
+            tokio::time::timeout(SETTLE_WITHIN, distributed).await.map_err(|_| timed_out())?;
         self.watcher
             .say(format!(
                 "the secret number {} is in force on {}",
@@ -380,34 +416,41 @@ impl Act {
         Ok(())
     }
 
-    /// Rejects a key, watches every master for as long as `lasts`, and accepts it again.
-    async fn revoke(&self, step: &Step, lasts: Duration) -> Result<(), ClientError> {
+    /// Rejects the key of the minion that the operator set aside for this, and accepts it again
+    /// after `duration`. In between, records whether any master still serves that minion or runs
+    /// jobs on it.
+    async fn revoke(&self, step: &Step, duration: Duration) -> Result<(), ClientError> {
         let Some(minion) = self.sacrifice.clone() else {
             return Err(refused("no minion is given up".into()));
         };
 
+        // Find the minion's accepted key.
         let from_ms = self.watcher.now();
         let mut client = self.watcher.clients.any();
         let keys =
             within(ANSWER_WITHIN * 3, client.get::<Vec<KeyView>>("/v1/keys", "")).await?.value;
-        let held = keys
+        let accepted = keys
             .into_iter()
             .find(|key| key.minion.as_str() == minion && key.state == KeyState::Accepted);
-        let Some(key) = held else {
+        let Some(key) = accepted else {
             return Err(refused(format!("the key of {minion} is not accepted")));
         };
 
+        // Register the undo first, so that the key is restored even if this program dies.
         let undo = Undo::Accept { minion: key.minion, fingerprint: key.fingerprint };
         self.owe(undo.clone()).await?;
         let select = KeySelection::Fingerprint(key.fingerprint.to_string());
         let decision = KeyDecision { select, include_decided: true };
         within(ANSWER_WITHIN * 3, client.post::<_, KeyChanges>("/v1/keys/reject", &decision))
             .await?;
+
+        // The two probes never finish by themselves, so the timeout is expected.
         let at_ms = self.watcher.now();
         let watch = async {
             tokio::join!(self.watch_served(&minion), self.try_jobs(&minion));
         };
-        let _ = tokio::time::timeout(lasts, watch).await;
+        let _ = tokio::time::timeout(duration, watch).await;
+
         let until_ms = Some(self.watcher.now());
         self.undo(&undo).await?;
         self.watcher.note(Note::Revoked { at_ms, minion, until_ms }).await;
@@ -415,27 +458,30 @@ impl Act {
         Ok(())
     }
 
-    /// Asks every master, over and over, whether it has a session with `minion`: one that knows of
-    /// the rejection counts it among its strays, one that does not shows it as connected.
+    /// Polls every master forever, and records a note whenever one still has a session with the
+    /// revoked `minion`.
+    ///
+    /// A master that has applied the rejection lists such a session among its unaccepted minions. A
+    /// master that has not applied it yet shows the minion as connected.
     async fn watch_served(&self, minion: &str) {
         let path = format!("/v1/minions/{}", segment(minion));
-        let each = self.masters.iter().map(|master| {
+        let polls = self.masters.iter().map(|master| {
             let path = &path;
             async move {
                 loop {
                     let mut client = self.watcher.clients.client(master);
-                    let (shown, view) = tokio::join!(
+                    let (minion_view, view) = tokio::join!(
                         within(ANSWER_WITHIN, client.get::<MinionView>(path, "")),
                         self.watcher.clients.view(master)
                     );
-                    let is_shown = shown.is_ok_and(|answer| {
-                        answer.value.presence == Presence::Connected
-                            && answer.value.master.as_deref() == Some(master.as_str())
+                    let is_connected = minion_view.is_ok_and(|response| {
+                        response.value.presence == Presence::Connected
+                            && response.value.master.as_deref() == Some(master.as_str())
                     });
 
-                    if is_shown
+                    if is_connected
                         || view.is_ok_and(|view| {
-                            view.unaccepted_minions.iter().any(|stray| stray.as_str() == minion)
+                            view.unaccepted_minions.iter().any(|id| id.as_str() == minion)
                         })
                     {
                         let at_ms = self.watcher.now();
@@ -449,13 +495,14 @@ impl Act {
             }
         });
 
-        futures::future::join_all(each).await;
+        futures::future::join_all(polls).await;
     }
 
-    /// Submits jobs for `minion`: a refusal is what is expected.
+    /// Submits jobs for the revoked `minion` forever, through each master in turn. The masters are
+    /// expected to refuse them.
     async fn try_jobs(&self, minion: &str) {
-        for turn in 0_usize.. {
-            let master = self.masters[turn % self.masters.len()].clone();
+        for round in 0_usize.. {
+            let master = self.masters[round % self.masters.len()].clone();
             let job = jobs::job(TargetKind::List, minion, "test.ping", &[] as &[Value]);
             let job = Submit { ttl_ms: Some(2_000), ..job };
             probe::follow(self.watcher.clone(), JobKind::Revoked, master, job).await;
@@ -464,48 +511,55 @@ impl Act {
     }
 }
 
-/// Waits until a master answers again and has contact to a majority or not: it is there. `former`
-/// is the life that is over, if it was ended. Gives when.
-async fn is_back(watcher: &Watcher, name: &str, former: Option<u64>) -> Option<u64> {
-    let look = async {
+/// Waits until the master responds again, whether or not it has a quorum. If `old_start_us` is set,
+/// the response must come from a process with another start time.
+///
+/// Returns the time of the response in milliseconds since the drill began, or `None` on timeout.
+async fn is_back(watcher: &Watcher, master_name: &str, old_start_us: Option<u64>) -> Option<u64> {
+    let poll = async {
         loop {
-            if let Ok(view) = watcher.clients.view(name).await
-                && Some(view.started_us) != former
+            if let Ok(view) = watcher.clients.view(master_name).await
+                && Some(view.started_us) != old_start_us
             {
                 return watcher.now();
             }
             tokio::time::sleep(LOOK_EVERY).await;
         }
     };
-    tokio::time::timeout(BACK_WITHIN, look).await.ok()
+    tokio::time::timeout(BACK_WITHIN, poll).await.ok()
 }
 
+/// Wraps `message` in a `Conflict` error, so that a step can fail in the same way as an API
+/// request.
 fn refused(message: String) -> ClientError {
     ClientError::Refused { failure: ApiError::new(ApiErrorCode::Conflict, message) }
 }
 
-/// Masters that the drill has taken away at the moment, each as often as it was: one that is cut
-/// off may crash meanwhile.
+/// The masters that the drill has currently taken down or cut off. Clones share the list.
+///
+/// A master is listed once per fault, because faults can overlap: a master that is cut off may also
+/// crash.
 #[derive(Clone, Default)]
 pub struct Gone(Arc<Mutex<Vec<String>>>);
 
 impl Gone {
-    /// They are away.
+    /// Marks the named masters as down because of one more fault.
     pub fn take(&self, names: &[String]) {
         self.0.lock().extend(names.iter().cloned());
     }
 
-    /// They are back from one of the things that took them away.
+    /// Records that one fault has ended for each of the named masters. A master stays down if it
+    /// has another fault.
     pub fn give_back(&self, names: &[String]) {
-        let mut gone = self.0.lock();
-        for name in names {
-            if let Some(place) = gone.iter().position(|away| away == name) {
-                gone.swap_remove(place);
+        let mut downed = self.0.lock();
+        for master_name in names {
+            if let Some(index) = downed.iter().position(|entry| entry == master_name) {
+                downed.swap_remove(index);
             }
         }
     }
 
-    /// Who is away.
+    /// Returns the names of the masters that are currently down.
     pub fn now(&self) -> BTreeSet<String> {
         self.0.lock().iter().cloned().collect()
     }

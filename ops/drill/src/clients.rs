@@ -1,4 +1,5 @@
-//! One client per master: a drill must reach a particular master, not whichever answers.
+//! API clients for individual masters. A drill must address one particular master, whereas an
+//! ordinary client fails over to any master that responds.
 
 use saltern_client::server::{Server, Token};
 use saltern_client::tls::{self, Trust};
@@ -10,46 +11,50 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long one master may take to answer one question of a drill.
+/// The timeout for one request of a drill to one master.
 pub const ANSWER_WITHIN: Duration = Duration::from_secs(4);
 
-/// The masters that answer this program.
+/// The masters that this program can reach, by name, from which it creates API clients.
 #[derive(Clone)]
 pub struct Clients {
     servers: BTreeMap<String, Server>,
     entropy: Arc<dyn Entropy>,
 }
 
-/// What was found of a cluster.
+/// The result of discovering a cluster's masters.
 pub struct Discovery {
-    /// Who answers.
+    /// The masters that responded.
     pub clients: Clients,
-    /// What one of those with a quorum said, or one without.
+    /// The cluster status, from a master that has a quorum if there is one.
     pub status: ClusterStatus,
 }
 
 impl Clients {
-    /// Asks every one of `servers` who it is, and looks for the other masters where the master list
-    /// says they are, over https with `token`. An error means that no server answers.
+    /// Finds the masters of a cluster by requesting the status from each of `servers`. If a `token`
+    /// is given, also contacts the remaining members over HTTPS, at their addresses in that status.
+    ///
+    /// Fails with `Unreachable` if none of `servers` responds.
     pub async fn discover(
         servers: Vec<Server>,
         token: Option<Token>,
         entropy: Arc<dyn Entropy>,
     ) -> Result<Discovery, ClientError> {
         let mut clients = Self { servers: BTreeMap::new(), entropy };
-        let mut found: Option<ClusterStatus> = None;
+        let mut best_status: Option<ClusterStatus> = None;
         let mut tried: Vec<(String, String)> = Vec::new();
-        let asked = servers.into_iter().map(|server| {
+
+        // Query all given servers at once, and prefer the status of a master that has a quorum.
+        let requests = servers.into_iter().map(|server| {
             let clients = clients.clone();
             async move { (clients.status_of(&server).await, server) }
         });
 
-        let answers = futures::future::join_all(asked).await;
-        for (answer, server) in answers {
-            match answer {
+        let responses = futures::future::join_all(requests).await;
+        for (response, server) in responses {
+            match response {
                 Ok((name, status)) => {
-                    if found.as_ref().is_none_or(|found| !found.quorum) {
-                        found = Some(status);
+                    if best_status.as_ref().is_none_or(|best_status| !best_status.quorum) {
+                        best_status = Some(status);
                     }
                     clients.servers.entry(name).or_insert(server);
                 }
@@ -57,10 +62,11 @@ impl Clients {
             }
         }
 
-        let Some(status) = found else {
+        let Some(status) = best_status else {
             return Err(ClientError::Unreachable { connected: false, tried });
         };
 
+        // Try the members that no given server turned out to be.
         if let Some(token) = token
             && let Ok(tls) = tls::client(&Trust::Fingerprint(status.ca_fingerprint))
         {
@@ -83,28 +89,30 @@ impl Clients {
         Ok(Discovery { clients, status })
     }
 
+    /// Returns the name of the master at `server` and its view of the cluster status.
     async fn status_of(&self, server: &Server) -> Result<(String, ClusterStatus), ClientError> {
         let mut client = self.client_of(vec![server.clone()]);
-        let answer =
+        let response =
             within(ANSWER_WITHIN, client.get::<ClusterStatus>("/v1/cluster/status", "")).await?;
-        Ok((answer.master, answer.value))
+        Ok((response.master, response.value))
     }
 
     fn client_of(&self, servers: Vec<Server>) -> Client {
         Client::new(servers, Arc::clone(&self.entropy), None)
     }
 
-    /// The masters, by name.
+    /// Returns the names of the reachable masters, sorted.
     pub fn names(&self) -> Vec<String> {
         self.servers.keys().cloned().collect()
     }
 
-    /// A client for this master only; it has no server if the name is unknown.
+    /// Returns a client that talks only to the master `name`. If the name is unknown, the client
+    /// has no server and its requests fail.
     pub fn client(&self, name: &str) -> Client {
         self.client_of(self.servers.get(name).cloned().into_iter().collect())
     }
 
-    /// A client that begins with this one and goes on to the others by itself.
+    /// Returns a client that tries the master `name` first and fails over to the others.
     pub fn client_from(&self, name: &str) -> Client {
         let own = self.servers.get(name).cloned();
         let others = self
@@ -115,49 +123,57 @@ impl Clients {
         self.client_of(own.into_iter().chain(others).collect())
     }
 
-    /// A client of all.
+    /// Returns a client that may use any of the masters.
     pub fn any(&self) -> Client {
         self.client_of(self.servers.values().cloned().collect())
     }
 
-    /// Asks one master something of a drill.
+    /// Sends a drill request to the master `name` and returns that master's drill status.
+    ///
+    /// Fails if the master refuses the request or does not respond in time.
     pub async fn ask(&self, name: &str, request: &DrillRequest) -> Result<DrillView, ClientError> {
         let mut client = self.client(name);
         within(ANSWER_WITHIN, client.post::<_, DrillView>("/v1/drill", request))
             .await
-            .map(|answer| answer.value)
+            .map(|response| response.value)
     }
 
-    /// Asks one master how it is.
+    /// Returns the drill status of the master `name`, including its active faults.
+    ///
+    /// Fails if the master refuses the request or does not respond in time.
     pub async fn view(&self, name: &str) -> Result<DrillView, ClientError> {
         let mut client = self.client(name);
         within(ANSWER_WITHIN, client.get::<DrillView>("/v1/drill", ""))
             .await
-            .map(|answer| answer.value)
+            .map(|response| response.value)
     }
 
-    /// Asks all masters the same, at once.
+    /// Sends the same drill request to all masters concurrently. Returns each master's name with
+    /// its result.
     pub async fn ask_all(
         &self,
         request: &DrillRequest,
     ) -> Vec<(String, Result<DrillView, ClientError>)> {
-        let asked = self.names().into_iter().map(|name| async move {
-            let answer = self.ask(&name, request).await;
-            (name, answer)
+        let requests = self.names().into_iter().map(|name| async move {
+            let response = self.ask(&name, request).await;
+            (name, response)
         });
-        futures::future::join_all(asked).await
+        futures::future::join_all(requests).await
     }
 }
 
-/// Waits for an answer until a deadline; after that the request's outcome is unknown.
+/// Awaits an API `request` for at most `timeout`.
+///
+/// Fails with the request's own error. On timeout, fails with the code `Unknown`, because the
+/// request may still take effect.
 pub async fn within<T>(
-    patience: Duration,
-    asked: impl Future<Output = Result<T, ClientError>>,
+    timeout: Duration,
+    request: impl Future<Output = Result<T, ClientError>>,
 ) -> Result<T, ClientError> {
-    match tokio::time::timeout(patience, asked).await {
-        Ok(answer) => answer,
+    match tokio::time::timeout(timeout, request).await {
+        Ok(result) => result,
         Err(_) => {
-            let message = format!("no answer within {} ms", patience.as_millis());
+            let message = format!("no answer within {} ms", timeout.as_millis());
             Err(ClientError::Refused { failure: ApiError::new(ApiErrorCode::Unknown, message) })
         }
     }
@@ -174,8 +190,9 @@ mod tests {
                 .await;
         let error = late.expect_err("no master answers");
         assert!(error.to_string().contains("no answer within 1 ms"), "{error}");
-        assert!(
-            matches!(error, ClientError::Refused { failure } if failure.code == ApiErrorCode::Unknown)
-        );
+        assert!(matches!(
+            error,
+            ClientError::Refused { failure } if failure.code == ApiErrorCode::Unknown
+        ));
     }
 }

@@ -1,13 +1,12 @@
-//! The run of a drill: leases, steady state, faults, undo, recovery, and what became of every job.
+//! Runs a drill from its first lease to its last note.
 //!
-//! ```text
-//!   begin (a lease at every master) ─▶ steady ─▶ script: strike … ─▶ undo ─▶ well again? ─▶ tally ─▶ end
-//!                                         └──────── guard: any reason ────────▲
-//! ```
+//! A drill acquires a lease at every master, observes the steady state, and performs the plan's
+//! steps. It then undoes the faults, waits for the cluster to recover, and collects the final state
+//! of its test jobs. If the guard finds a reason to abort, the drill skips ahead to the undo.
 //!
-//! **Invariants.** One loop owns the notes and the guard. From the first lease on there is no way
-//! out but by the undo; if this process dies, the masters' leases run out and they revert and undo
-//! by themselves. An unacknowledged undo is reported.
+//! A single loop owns the notes and the guard. Once the leases are held, every path leads through
+//! the undo, and an undo that is not acknowledged is reported. If this process dies, the leases
+//! expire, and the masters revert the faults and undo the changes themselves.
 
 use crate::act::{Act, Gone};
 use crate::clients::Clients;
@@ -30,73 +29,82 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-/// Between two words.
+/// The interval at which the drill renews its lease at every master.
 const RENEW_EVERY: Duration = Duration::from_millis(1_500);
 
-/// Notes on their way to the loop; a second of a drill makes some hundred.
+/// The capacity of the channel that carries notes to the drill's main loop. A drill produces a few
+/// hundred notes per second.
 const NOTES_MAX: usize = 16_384;
 
-/// How often the guard looks at what time alone decides.
+/// The interval at which the guard checks its time-based limits, and at which masters are polled
+/// during the undo.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
-/// How long the steady state may be looked for: one late answer on a busy machine is no sickness.
+/// The maximum time to wait for a healthy cluster before faults are injected. One late response on
+/// a busy machine should not abort the drill.
 const STEADY_WITHIN: Duration = Duration::from_secs(15);
 
-/// How long an undo is asked for again.
+/// The time for which an undo is retried before it is reported as failed.
 const UNDO_WITHIN: Duration = Duration::from_secs(30);
 
-/// How long the last jobs are followed.
+/// The maximum time to wait for the last canary jobs at the end of a drill.
 const JOBS_WITHIN: Duration = Duration::from_secs(25);
 
-/// What is told while it runs.
+/// A receiver of a running drill's progress, such as the terminal.
 pub trait Voice: Send {
-    /// Something happened.
-    fn say(&mut self, at_ms: u64, words: &str);
-    /// Everything that is seen, for a line about how it is going.
+    /// Receives a message for the operator. `at_ms` is its time in milliseconds since the drill
+    /// began.
+    fn say(&mut self, at_ms: u64, message: &str);
+    /// Receives every note that the drill records, for example to update a status line.
     fn see(&mut self, note: &Note);
 }
 
-/// A drill that may begin.
+/// A planned drill with everything that is needed to run it.
 pub struct Conduct {
-    /// The masters.
+    /// The clients for the cluster's masters.
     pub clients: Clients,
-    /// Its id.
+    /// The id of this run of the drill.
     pub drill: String,
-    /// What it is.
+    /// The scenario to run.
     pub scenario: Scenario,
-    /// What it comes to here.
+    /// The scenario's steps, resolved for this cluster.
     pub plan: Plan,
-    /// Who has to stay.
+    /// The rule for how many voters must stay up.
     pub floor: Floor,
-    /// Minions that serve as canaries.
+    /// The canaries: the minions that receive test jobs during the drill.
     pub canaries: Vec<String>,
-    /// The minion that is given up.
+    /// The minion whose key the drill may revoke, if the operator named one.
     pub sacrifice: Option<String>,
-    /// Minions that are connected before; as many have to be in the end.
+    /// The number of minions that were connected before the drill. At least as many must be
+    /// connected at its end.
     pub minions: u64,
-    /// The first value of the canary writes.
+    /// The starting value of the counter from which canary writes (the drill's test writes) take
+    /// their values.
     pub first_value: u64,
-    /// Tells the time.
+    /// The clock that timestamps the notes.
     pub clock: Arc<dyn Clock>,
 }
 
-/// What came of it.
+/// The raw result of running a drill, before it is judged.
 pub struct Outcome {
-    /// Everything that was seen, in the order in which it was heard of.
+    /// All recorded notes, in the order in which they arrived.
     pub notes: Vec<Note>,
-    /// Why it was broken off, if it was.
+    /// The reason why the drill was aborted, or `None` if it ran to its end.
     pub aborted: Option<Reason>,
 }
 
 impl Conduct {
-    /// Takes a lease at every master. An error means that none is held.
+    /// Acquires the drill's lease at every master.
+    ///
+    /// Fails if any master refuses or does not respond. The leases at the other masters are then
+    /// released again.
     pub async fn begin(&self) -> Result<(), ClientError> {
         let drill = self.drill.clone();
         let title = self.scenario.title.clone();
-        let answers =
+        let responses =
             self.clients.ask_all(&DrillRequest::Begin { drill, title, lease_ms: LEASE_MS }).await;
-        for (_, answer) in answers {
-            if let Err(error) = answer {
+        for (_, response) in responses {
+            if let Err(error) = response {
                 self.end().await;
                 return Err(error);
             }
@@ -104,17 +112,21 @@ impl Conduct {
         Ok(())
     }
 
-    /// Releases the leases; at a master that misses this, the lease expires.
+    /// Releases the drill's lease at every master. If a master misses the request, its lease
+    /// expires by itself.
     pub async fn end(&self) {
         drop(self.clients.ask_all(&DrillRequest::End { drill: self.drill.clone() }).await);
     }
 
-    /// Runs it. [`Conduct::begin`] came before. `interrupted` is cancelled when the operator wants
-    /// it to end.
-    pub async fn run(&self, interrupted: CancellationToken, voice: &mut dyn Voice) -> Outcome {
-        let (sender, mut heard) = mpsc::channel(NOTES_MAX);
-        let watching = CancellationToken::new();
-        let renewing = CancellationToken::new();
+    /// Runs the drill, undoes its faults and releases the leases. Returns the recorded notes, and
+    /// the reason if the drill was aborted.
+    ///
+    /// [`Self::begin`] must have succeeded first. Cancelling `interrupted` aborts the drill, but
+    /// the undo still runs.
+    pub async fn run(&self, interrupted: CancellationToken, observer: &mut dyn Voice) -> Outcome {
+        let (sender, mut receiver) = mpsc::channel(NOTES_MAX);
+        let stop_probes = CancellationToken::new();
+        let stop_renewing = CancellationToken::new();
 
         let watcher = Watcher {
             clients: self.clients.clone(),
@@ -123,78 +135,90 @@ impl Conduct {
             clock: Arc::clone(&self.clock),
             began: self.clock.monotonic(),
             value: Arc::new(AtomicU64::new(self.first_value)),
-            stop: watching.clone(),
+            stop: stop_probes.clone(),
         };
 
-        let mut watchers = JoinSet::new();
-        probe::start(&watcher, &self.scenario.probes, &self.canaries, &mut watchers);
-        let mut beside = JoinSet::new();
-        let owed = Owed::new(&self.drill, &self.scenario.title);
-        beside.spawn(renew(self.clients.clone(), owed.clone(), renewing.clone()));
+        // Start the probes, and keep renewing the leases in the background.
+        let mut probe_tasks = JoinSet::new();
+        probe::start(&watcher, &self.scenario.probes, &self.canaries, &mut probe_tasks);
+        let mut renew_task = JoinSet::new();
+        let pending_undos = Owed::new(&self.drill, &self.scenario.title);
+        renew_task.spawn(renew(self.clients.clone(), pending_undos.clone(), stop_renewing.clone()));
 
-        let gone = Gone::default();
-        let broken_off = CancellationToken::new();
+        let downed = Gone::default();
+        let abort = CancellationToken::new();
 
-        let act = Act {
+        let executor = Act {
             watcher: watcher.clone(),
-            gone: gone.clone(),
+            gone: downed.clone(),
             floor: self.floor.clone(),
-            owed: owed.clone(),
+            owed: pending_undos.clone(),
             sacrifice: self.sacrifice.clone(),
             masters: self.clients.names(),
             failure: Mutex::default(),
         };
 
-        let mut ledger = Ledger { guard: Guard::new(self.limits()), notes: Vec::new(), voice };
-        let script = self.script(&act, &broken_off);
+        let mut recorder =
+            Ledger { guard: Guard::new(self.limits()), notes: Vec::new(), voice: observer };
+        let script = self.script(&executor, &abort);
         tokio::pin!(script);
 
+        // Run the steady phase and the faults. Meanwhile, record notes and abort if the guard finds
+        // a reason.
         loop {
             tokio::select! {
                 biased;
                 () = &mut script => break,
-                Some(note) = heard.recv() => ledger.take(note),
+                Some(note) = receiver.recv() => recorder.take(note),
                 () = tokio::time::sleep(LOOK_EVERY) => {}
             }
 
             if interrupted.is_cancelled() {
-                ledger.guard.handle_operator();
+                recorder.guard.handle_operator();
             }
 
-            ledger.guard.handle_time(watcher.now(), &gone.now());
-            if ledger.guard.reason().is_some() {
-                broken_off.cancel();
+            recorder.guard.handle_time(watcher.now(), &downed.now());
+            if recorder.guard.reason().is_some() {
+                abort.cancel();
             }
         }
 
-        // What follows is done however it went.
-        let rest = self.finish(&watcher, &owed, &watching, watchers, &broken_off);
-        tokio::pin!(rest);
+        // Undo the faults and wait for recovery, whether or not the drill was aborted.
+        let finishing = self.finish(&watcher, &pending_undos, &stop_probes, probe_tasks, &abort);
+        tokio::pin!(finishing);
 
         let unacknowledged = loop {
             tokio::select! {
                 biased;
-                unacknowledged = &mut rest => break unacknowledged,
-                Some(note) = heard.recv() => {
-                    ledger.take(note);
-                    ledger.guard.handle_time(watcher.now(), &gone.now());
+                unacknowledged = &mut finishing => break unacknowledged,
+                Some(note) = receiver.recv() => {
+                    recorder.take(note);
+                    recorder.guard.handle_time(watcher.now(), &downed.now());
                 }
-                () = tokio::time::sleep(LOOK_EVERY) => ledger.guard.handle_time(watcher.now(), &gone.now()),
+                () = tokio::time::sleep(LOOK_EVERY) => {
+                    recorder.guard.handle_time(watcher.now(), &downed.now());
+                }
             }
         };
 
-        renewing.cancel();
-        while beside.join_next().await.is_some() {}
+        // Stop renewing before releasing the leases, and then collect the last notes.
+        stop_renewing.cancel();
+        while renew_task.join_next().await.is_some() {}
         self.end().await;
-        while let Ok(note) = heard.try_recv() {
-            ledger.take(note);
+        while let Ok(note) = receiver.try_recv() {
+            recorder.take(note);
         }
 
-        let aborted =
-            ledger.guard.reason().cloned().or(act.failed()).or(unacknowledged.map(Reason::Undo));
-        Outcome { notes: ledger.notes, aborted }
+        let aborted = recorder
+            .guard
+            .reason()
+            .cloned()
+            .or(executor.failed())
+            .or(unacknowledged.map(Reason::Undo));
+        Outcome { notes: recorder.notes, aborted }
     }
 
+    /// Returns the limits at which the guard aborts this drill.
     fn limits(&self) -> Limits {
         Limits {
             write_gap_ms: self.scenario.objectives.write_gap_ms,
@@ -206,54 +230,60 @@ impl Conduct {
         }
     }
 
-    /// Steady state and faults, until they are over or broken off.
-    async fn script(&self, act: &Act, broken_off: &CancellationToken) {
-        let watcher = &act.watcher;
+    /// Runs the first two phases of the drill: observes the steady state, and then performs the
+    /// plan's steps. Returns early if `abort` is cancelled, or if the cluster is unhealthy before
+    /// the first step.
+    async fn script(&self, executor: &Act, abort: &CancellationToken) {
+        let watcher = &executor.watcher;
         watcher.note(Note::Phase { at_ms: watcher.now(), phase: Phase::Steady }).await;
         let steady = async {
             tokio::time::sleep(Duration::from_secs(self.scenario.probes.steady_s)).await;
             well::wait(&self.clients, STEADY_WITHIN, None).await
         };
-        let seen = tokio::select! {
-            seen = steady => seen,
-            () = broken_off.cancelled() => return,
+        let health = tokio::select! {
+            health = steady => health,
+            () = abort.cancelled() => return,
         };
-        if let Err(cause) = seen {
-            act.fail(Reason::Steady(cause));
+        if let Err(problem) = health {
+            executor.fail(Reason::Steady(problem));
             return;
         }
 
         watcher.note(Note::Phase { at_ms: watcher.now(), phase: Phase::Injection }).await;
         tokio::select! {
-            () = act.perform(&self.plan.steps) => {}
-            () = broken_off.cancelled() => watcher.say("broken off: everything is undone now").await,
+            () = executor.perform(&self.plan.steps) => {}
+            () = abort.cancelled() => watcher.say("broken off: everything is undone now").await,
         }
     }
 
-    /// Undo, recovery and tally. Gives what was not acknowledged.
+    /// Runs the last phases of the drill: undoes all faults, waits for the cluster to recover, and
+    /// stops the probes. Returns a description of the undos that were not acknowledged, or `None`
+    /// if all were.
     async fn finish(
         &self,
         watcher: &Watcher,
-        owed: &Owed,
-        watching: &CancellationToken,
-        mut watchers: JoinSet<()>,
-        broken_off: &CancellationToken,
+        pending_undos: &Owed,
+        stop_probes: &CancellationToken,
+        mut probe_tasks: JoinSet<()>,
+        abort: &CancellationToken,
     ) -> Option<String> {
         watcher.note(Note::Phase { at_ms: watcher.now(), phase: Phase::Undo }).await;
-        let unacknowledged = self.undo(watcher, owed).await;
+        let unacknowledged = self.undo(watcher, pending_undos).await;
+
         watcher.note(Note::Phase { at_ms: watcher.now(), phase: Phase::Recovery }).await;
-        let patience = Duration::from_secs(self.scenario.recovery_s);
-        if let Err(words) = well::wait(&self.clients, patience, Some(self.minions)).await {
+        let recovery_timeout = Duration::from_secs(self.scenario.recovery_s);
+        if let Err(words) = well::wait(&self.clients, recovery_timeout, Some(self.minions)).await {
             watcher.note(Note::Unwell { at_ms: watcher.now(), words }).await;
         }
-        if !broken_off.is_cancelled() {
-            // What is well has to stay so for as long as it was before.
+        if !abort.is_cancelled() {
+            // Observe the recovered cluster for as long as the steady state was observed before.
             tokio::time::sleep(Duration::from_secs(self.scenario.probes.steady_s)).await;
         }
 
-        watching.cancel();
+        // Stop the probes. They still follow their last jobs for a while.
+        stop_probes.cancel();
         watcher.note(Note::Phase { at_ms: watcher.now(), phase: Phase::Tally }).await;
-        let jobs = async { while watchers.join_next().await.is_some() {} };
+        let jobs = async { while probe_tasks.join_next().await.is_some() {} };
         if tokio::time::timeout(JOBS_WITHIN, jobs).await.is_err() {
             watcher.say("some canary jobs were not settled in time").await;
         }
@@ -261,30 +291,35 @@ impl Conduct {
         unacknowledged
     }
 
-    /// Reads what became of every job of `outcome`, from the masters and from the canaries.
+    /// Collects the final state of every canary job, both from the masters and from the canaries'
+    /// own records, and appends it to the notes in `outcome`.
     pub async fn tally(&self, outcome: &mut Outcome) {
         let notes = tally::read(&self.clients, &self.drill, &outcome.notes, &self.canaries).await;
         outcome.notes.extend(notes);
     }
 
-    async fn undo(&self, watcher: &Watcher, owed: &Owed) -> Option<String> {
-        let mut left: BTreeSet<String> = self.clients.names().into_iter().collect();
-        let mut cause = String::new();
-        let asked = async {
-            while !left.is_empty() {
-                for name in left.clone() {
-                    // A master that lost its lease by a restart takes it up again with the next
-                    // word, and reverts nothing.
+    /// Reverts the faults on every master and then undoes the cluster-wide changes, retrying each
+    /// for a limited time. Returns a description of the undos that failed, or `None` if all
+    /// succeeded.
+    async fn undo(&self, watcher: &Watcher, pending_undos: &Owed) -> Option<String> {
+        // Repeat the revert request until every master reports no faults.
+        let mut unconfirmed: BTreeSet<String> = self.clients.names().into_iter().collect();
+        let mut last_problem = String::new();
+        let revert_all = async {
+            while !unconfirmed.is_empty() {
+                for name in unconfirmed.clone() {
+                    // A restarted master has no lease until the next renewal, so it refuses to
+                    // revert. That is fine if its status shows no faults.
                     match self
                         .clients
                         .ask(&name, &DrillRequest::Revert { drill: self.drill.clone() })
                         .await
                     {
-                        Ok(view) if view.faults.is_empty() => drop(left.remove(&name)),
-                        Ok(_) => cause = format!("{name} still suffers a fault"),
+                        Ok(view) if view.faults.is_empty() => drop(unconfirmed.remove(&name)),
+                        Ok(_) => last_problem = format!("{name} still suffers a fault"),
                         Err(error) => match self.clients.view(&name).await {
-                            Ok(view) if view.faults.is_empty() => drop(left.remove(&name)),
-                            Ok(_) | Err(_) => cause = format!("{name}: {error}"),
+                            Ok(view) if view.faults.is_empty() => drop(unconfirmed.remove(&name)),
+                            Ok(_) | Err(_) => last_problem = format!("{name}: {error}"),
                         },
                     }
                 }
@@ -293,22 +328,24 @@ impl Conduct {
             }
         };
 
-        if tokio::time::timeout(UNDO_WITHIN, asked).await.is_err() {
+        if tokio::time::timeout(UNDO_WITHIN, revert_all).await.is_err() {
             watcher
                 .say(format!(
                     "the undo is not acknowledged by {}",
-                    left.iter().cloned().collect::<Vec<_>>().join(", ")
+                    unconfirmed.iter().cloned().collect::<Vec<_>>().join(", ")
                 ))
                 .await;
         }
 
         let mut failed: Vec<String> =
-            left.into_iter().map(|name| format!("{name} ({cause})")).collect();
-        for due in owed.left() {
-            match undo::perform(&due, &self.clients, UNDO_WITHIN).await {
-                Ok(()) => owed.settle(&due),
-                // The masters go on trying once the drill is over for them.
-                Err(error) => failed.push(format!("{due}: {error}")),
+            unconfirmed.into_iter().map(|name| format!("{name} ({last_problem})")).collect();
+
+        // Undo the remaining cluster-wide changes, such as drains and rejected keys.
+        for pending in pending_undos.left() {
+            match undo::perform(&pending, &self.clients, UNDO_WITHIN).await {
+                Ok(()) => pending_undos.settle(&pending),
+                // The masters keep retrying this undo themselves after the drill has ended.
+                Err(error) => failed.push(format!("{pending}: {error}")),
             }
         }
 
@@ -316,7 +353,7 @@ impl Conduct {
     }
 }
 
-/// The notes, and who judges them while they come.
+/// The collector of a drill's notes. It also passes each note to the guard and to the observer.
 struct Ledger<'a> {
     guard: Guard,
     notes: Vec<Note>,
@@ -324,6 +361,7 @@ struct Ledger<'a> {
 }
 
 impl Ledger<'_> {
+    /// Stores `note`, after passing it to the guard and reporting it to the observer.
     fn take(&mut self, note: Note) {
         self.guard.handle_note(&note);
         match &note {
@@ -355,23 +393,25 @@ impl Ledger<'_> {
     }
 }
 
-/// Keeps the leases. A master that lost its by a restart takes part again.
-async fn renew(clients: Clients, owed: Owed, stop: CancellationToken) {
+/// Renews the drill's lease at every master until `stop` is cancelled. A renewal also restores the
+/// lease of a master that lost it in a restart.
+async fn renew(clients: Clients, pending_undos: Owed, stop: CancellationToken) {
     loop {
-        let request = owed.word();
-        let mut asked = JoinSet::new();
+        let request = pending_undos.word();
+        let mut requests = JoinSet::new();
         for name in clients.names() {
             let clients = clients.clone();
             let request = request.clone();
-            // A silent master delays only its own renewal.
-            asked.spawn(async move { drop(clients.ask(&name, &request).await) });
+            // Use one task per master, so that an unresponsive master delays only its own renewal.
+            requests.spawn(async move { drop(clients.ask(&name, &request).await) });
         }
 
         tokio::select! {
             () = tokio::time::sleep(RENEW_EVERY) => {}
             () = stop.cancelled() => {
-                // A renewal that arrived after the end would take a lease that is never released.
-                while asked.join_next().await.is_some() {}
+                // Wait for the renewals in flight. If one arrived after the drill's end, it would
+                // acquire a lease that is never released.
+                while requests.join_next().await.is_some() {}
                 return;
             }
         }

@@ -1,24 +1,24 @@
-//! Drills: faults on purpose, on a real cluster, with a hypothesis, guardrails, an undo and a
-//! verdict.
+//! Drills: deliberate faults on a real cluster, to test a hypothesis about how it copes.
 //!
-//! ```text
-//!   scenario (YAML) ─▶ plan (who is struck now, and may that be?) ─▶ conduct ─────────────▶ notes ─▶ judge ─▶ report
-//!                                                                     │ strikes, undoes      ▲
-//!                                                                     ▼                      │ watch
-//!                                                       masters: POST /v1/drill            probes
-//!                                                                     ▲                      │
-//!                                                                     └──── guard ◀──────────┘  breaks it off
-//! ```
+//! A drill goes through these stages:
 //!
-//! What decides is pure: [`scenario`], [`plan`], [`guard`], [`judge`]; what acts is [`conduct`] and
-//! what it uses. A report is written from the notes alone.
+//! 1. A [`scenario`] in YAML describes the faults, the objectives and the limits for aborting.
+//! 2. A [`plan`] chooses the masters and minions to affect, and checks that this is safe now.
+//! 3. The runner injects the faults through `POST /v1/drill` and undoes them afterwards.
+//! 4. Meanwhile, probes observe the cluster. The [`guard`] aborts the drill if a limit is exceeded.
+//! 5. Every action and observation is recorded as a note. The [`judge`] derives the verdict and
+//!    the [`report`] from these notes alone.
 //!
-//! **Invariants.** No fault without a lease at every master; whatever was done is undone, however
-//! the drill ends, and the masters undo it by themselves when the lease expires. A verdict names
-//! only what was looked for and found.
+//! The modules that decide ([`scenario`], [`plan`], [`guard`] and [`judge`]) are pure. All I/O is
+//! done by the runner and the modules that it uses.
 //!
-//! **It refuses** to go below a quorum that the scenario does not give up, to call something
-//! *passed* that could not be found out, and to believe the masters about what their minions ran.
+//! No fault is injected unless the drill holds a lease at every master. Every fault is undone,
+//! however the drill ends, and the masters undo it themselves if the lease expires. A verdict
+//! reports only results that were actually measured.
+//!
+//! A drill does not break the quorum unless its scenario explicitly allows that. An objective that
+//! could not be measured never counts as passed. The drill also checks on the minions which jobs
+//! they ran, instead of trusting the masters' records.
 
 pub mod act;
 pub mod clients;

@@ -1,61 +1,64 @@
-//! What a drill's watchers write down while it runs: everything that it is judged by, in order of
-//! time.
+//! The notes that a drill records while it runs. Each note is one action or observation, and the
+//! verdict is derived from the notes alone.
 //!
-//! Times are milliseconds since the drill began, by the coordinator's own monotonic clock: no
-//! master's clock is believed.
+//! Many notes describe canary operations, which are test writes, reads and jobs that the drill
+//! sends continuously. The minions that run these jobs are called canaries.
+//!
+//! All times are milliseconds since the drill began, on the monotonic clock of the program that
+//! runs it. The masters' clocks are not used.
 
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// How an operation of a canary ended.
+/// The outcome of a drill's test write, test read or job submission.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum End {
-    /// It was answered.
+    /// The operation succeeded.
     Done,
-    /// It was refused: nothing happened. Why.
+    /// The operation was refused for the given reason, and had no effect.
     Refused(String),
-    /// The outcome is unknown, and why.
+    /// The operation may or may not have taken effect. The string is the error that the client saw.
     Unknown(String),
 }
 
 impl End {
-    /// Whether it was answered.
+    /// Returns whether the operation succeeded.
     pub fn is_done(&self) -> bool {
         matches!(self, Self::Done)
     }
 }
 
-/// What a job was for.
+/// The purpose of a job that a drill submits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum JobKind {
-    /// `test.ping` to all canaries.
+    /// A `test.ping` to all canary minions, which measures the round-trip time.
     Ping,
-    /// One that its minion notes down for itself.
+    /// A job that appends its jid to a file on the minion, so that executions can be counted.
     Mark,
-    /// `test.ping` to the minion whose key was revoked: it must not answer.
+    /// A `test.ping` to the minion whose key was revoked, which must not return.
     Revoked,
 }
 
-/// A part of a drill.
+/// A phase of a drill. The phases run in this order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Phase {
-    /// Everything has to be well for a while first.
+    /// The healthy cluster is observed before any fault.
     Steady,
-    /// Faults are there.
+    /// The scenario's faults are injected.
     Injection,
-    /// They are taken back.
+    /// The faults are reverted.
     Undo,
-    /// Everything has to become well again.
+    /// The drill waits for the cluster to become healthy again.
     Recovery,
-    /// What became of every job is read.
+    /// The final state of every canary job is collected.
     Tally,
 }
 
 impl Phase {
-    /// As people read it.
+    /// Returns the phase's name for display.
     pub fn name(self) -> &'static str {
         match self {
             Self::Steady => "steady",
@@ -67,206 +70,208 @@ impl Phase {
     }
 }
 
-/// How a master was seen to be.
+/// The status of one master, as another master (or the master itself) reported it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct MemberSeen {
-    /// Whether it answers the master that was asked.
+    /// Whether the reporting master can reach this master.
     pub reachable: bool,
-    /// Whether it votes.
+    /// Whether this master is a Raft voter.
     pub votes: bool,
-    /// Entries behind the newest.
+    /// The number of log entries by which this master is behind, if known.
     pub lag: Option<u64>,
-    /// Whether it takes no part because its data is doubted.
+    /// Whether this master has stopped participating because its data may be corrupt.
     pub quarantined: bool,
 }
 
-/// One thing that was seen.
+/// One action or observation of a drill. All times are milliseconds since the drill began.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "note", rename_all = "snake_case")]
 pub enum Note {
-    /// A part of the drill begins.
+    /// The start of a phase of the drill.
     Phase {
-        /// When.
+        /// The time at which the phase began.
         at_ms: u64,
-        /// Which.
+        /// The phase that began.
         phase: Phase,
     },
-    /// Something was done on purpose.
+    /// A fault or change that the drill caused. A lasting fault is noted at its start and again at
+    /// its end.
     Fault {
-        /// When it was asked for.
+        /// The time at which the fault was requested.
         from_ms: u64,
-        /// When it was over; nothing if that was never seen.
+        /// The time at which the fault ended, or `None` if its end has not been observed.
         to_ms: Option<u64>,
-        /// What, in a word.
+        /// The kind of action, such as `crash`.
         kind: String,
-        /// To whom.
+        /// The masters that were affected.
         masters: Vec<String>,
-        /// What exactly.
+        /// The description of the fault for the report.
         words: String,
     },
-    /// A canary write.
+    /// A canary write: a test write of a unique value to the replicated state.
     Write {
-        /// Through whom.
+        /// The master that the write was sent to.
         master: String,
-        /// When it was asked.
+        /// The time at which the write was sent.
         began_ms: u64,
-        /// When it ended.
+        /// The time at which the write completed or failed.
         ended_ms: u64,
-        /// What was written; no two writes have the same, and later ones have greater.
+        /// The written value. Values are unique, and later writes have greater values.
         value: u64,
-        /// How it ended.
+        /// The outcome of the write.
         end: End,
-        /// Its own entry in the log.
+        /// The index of the write's log entry, if the write was acknowledged.
         entry: Option<u64>,
     },
-    /// A canary read that a majority confirmed.
+    /// A canary read: a consistent read of the value that the drill's test writes set.
     Read {
-        /// At whom.
+        /// The master that the read was sent to.
         master: String,
-        /// When it was asked.
+        /// The time at which the read was sent.
         began_ms: u64,
-        /// When it ended.
+        /// The time at which the read completed or failed.
         ended_ms: u64,
-        /// What was read.
+        /// The value that was read, or 0 if the read failed.
         value: u64,
-        /// How it ended.
+        /// The outcome of the read.
         end: End,
     },
-    /// A job.
+    /// A job that the drill submitted.
     Job {
-        /// What for.
+        /// The purpose of the job.
         kind: JobKind,
-        /// Through whom it was submitted.
+        /// The master that the job was submitted to.
         master: String,
-        /// When it was submitted.
+        /// The time at which the job was submitted.
         began_ms: u64,
-        /// When it was acknowledged, or the attempt was given up.
+        /// The time at which the submission was acknowledged or failed.
         acked_ms: u64,
-        /// Its id, if it was acknowledged.
+        /// The job's id, if the submission was acknowledged.
         jid: Option<String>,
-        /// How the submission ended.
+        /// The outcome of the submission.
         end: End,
-        /// Whom it was for.
+        /// The minions that the job targeted.
         targeted: Vec<String>,
-        /// When every answer was seen; nothing while some lack.
+        /// The time at which all returns had been seen, or `None` if some were still missing.
         settled_ms: Option<u64>,
     },
-    /// How the cluster was seen by one master.
+    /// One master's view of the cluster.
     Status {
-        /// When.
+        /// The time at which the status was received.
         at_ms: u64,
-        /// By whom.
+        /// The master that reported the status.
         by: String,
-        /// Who leads.
+        /// The leader according to that master, if there is one.
         leader: Option<String>,
-        /// In which term.
+        /// The Raft term according to that master.
         term: u64,
-        /// Whether it has contact to a majority.
+        /// Whether the reporting master is in contact with a majority.
         quorum: bool,
-        /// The masters.
+        /// The status of each master, by name.
         members: BTreeMap<String, MemberSeen>,
     },
-    /// A master did not answer when it was asked how the cluster is.
+    /// A master's failure to respond to a request for the cluster status.
     Silent {
-        /// When.
+        /// The time at which the request failed.
         at_ms: u64,
-        /// Who.
+        /// The master that did not respond.
         master: String,
     },
-    /// A minion was seen to come to a master, or to be with it no more.
+    /// A minion's connection to a master, or its disconnection from it.
     Moved {
-        /// When.
+        /// The time at which the change was observed.
         at_ms: u64,
-        /// Who.
+        /// The minion that connected or disconnected.
         minion: String,
-        /// With whom.
+        /// The master at which the change was observed.
         master: String,
-        /// Whether it is there now.
+        /// Whether the minion is now connected to that master.
         attached: bool,
     },
-    /// The hash of a master's state at one entry.
+    /// The hash of a master's replicated state at one log index. All masters must have the same
+    /// hash there.
     Hash {
-        /// When it was heard.
+        /// The time at which the hash was received.
         at_ms: u64,
-        /// Of whom.
+        /// The master that reported the hash.
         master: String,
-        /// At which entry.
+        /// The log index that the hash belongs to.
         entry: u64,
-        /// The hash, in hexadecimal: it has 64 bits.
+        /// The 64-bit hash in hexadecimal.
         hash: String,
     },
-    /// Room on a master's disk, in hundredths of its reserve.
+    /// A measurement of the free space on a master's disk.
     Room {
-        /// When.
+        /// The time of the measurement.
         at_ms: u64,
-        /// Whose.
+        /// The master whose disk was measured.
         master: String,
-        /// How much.
+        /// The free space as a percentage of the reserve that the master must keep free.
         percent: u64,
     },
-    /// A key was rejected on purpose.
+    /// The deliberate rejection of a minion's key.
     Revoked {
-        /// When that was acknowledged.
+        /// The time at which the rejection was acknowledged.
         at_ms: u64,
-        /// Whose.
+        /// The minion whose key was rejected.
         minion: String,
-        /// When it was accepted again.
+        /// The time at which the drill began to accept the key again.
         until_ms: Option<u64>,
     },
-    /// A master was seen to have a session with a minion whose key is rejected.
+    /// An observation that a master still had a session with a minion whose key was rejected.
     Served {
-        /// When.
+        /// The time of the observation.
         at_ms: u64,
-        /// Who.
+        /// The master that had the session.
         master: String,
-        /// Whom.
+        /// The minion whose key was rejected.
         minion: String,
     },
-    /// What the truth holds of a job in the end.
+    /// One master's record of a job at the end of the drill.
     Truth {
-        /// Which.
+        /// The job's id.
         jid: String,
-        /// According to whom.
+        /// The master whose record this is.
         master: String,
-        /// Whether it is known at all.
+        /// Whether the master has a record of the job at all.
         known: bool,
-        /// Who returned.
+        /// The minions that returned.
         returned: Vec<String>,
-        /// Who did not, and why, as the truth has it.
+        /// The minions that did not return, each with the reason that the master has recorded.
         missing: Vec<(String, String)>,
     },
-    /// What a canary noted down for itself: how often it ran a job.
+    /// A canary minion's own record of how often it ran each job.
     Ran {
-        /// Who.
+        /// The canary minion.
         minion: String,
-        /// Each job and how often.
+        /// The number of executions, by jid.
         jobs: BTreeMap<String, u64>,
-        /// Why the notes could not be had, if so.
+        /// The error, if the minion's record could not be read.
         failed: Option<String>,
     },
-    /// What the comparison of a restored backup found.
+    /// The result of restoring a backup into a scratch cluster and comparing it with the real one.
     Restored {
-        /// When it was over.
+        /// The time at which the comparison finished.
         at_ms: u64,
-        /// How long it took.
+        /// The duration of the backup, restore and comparison, in milliseconds.
         took_ms: u64,
-        /// What was compared, e.g. `12 keys`.
+        /// The amounts of data that were compared, such as `12 keys`.
         compared: Vec<String>,
-        /// What differs.
+        /// The descriptions of all differences.
         differs: Vec<String>,
     },
-    /// The cluster was not well again in time.
+    /// The cluster's failure to become healthy again in time after the faults were undone.
     Unwell {
-        /// When that was given up.
+        /// The time at which the drill stopped waiting.
         at_ms: u64,
-        /// What was not as it should be.
+        /// The description of the remaining problem.
         words: String,
     },
-    /// Something that a person reading the report wants to know.
+    /// A remark for the reader of the report.
     Said {
-        /// When.
+        /// The time of the remark.
         at_ms: u64,
-        /// What.
+        /// The text of the remark.
         words: String,
     },
 }

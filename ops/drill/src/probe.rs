@@ -1,7 +1,11 @@
-//! The watchers: each looks at one thing, over and over, and writes down what it sees.
+//! The probes that observe a cluster during a drill. Each probe is a task that repeats one
+//! operation and records the result as a note.
 //!
-//! **Invariants.** No two canary writes have the same value. Every wait has a deadline, so that a
-//! silent master is a note and not a hole. A watcher ends when it is told to.
+//! Some probes only poll the masters. Others send canary operations: test writes, test reads, and
+//! jobs for the canary minions. No two canary writes have the same value.
+//!
+//! Every request has a timeout, so an unresponsive master produces notes instead of a gap in them.
+//! All probes stop when their shared cancellation token is cancelled.
 
 use crate::clients::{Clients, within};
 use crate::note::{End, JobKind, MemberSeen, Note};
@@ -24,70 +28,74 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-/// How long a canary operation is waited for. Longer than an election, so that a write that waits
-/// for one is answered.
+/// The timeout for a drill's test write, test read or job submission. It is longer than an
+/// election, so that a write that waits for a new leader can still succeed.
 const OPERATION_WITHIN: Duration = Duration::from_secs(5);
 
-/// How long a look at a master may take.
+/// The timeout for polling a master for its status, its minions or a job.
 const LOOK_WITHIN: Duration = Duration::from_secs(2);
 
-/// Between two looks at how the cluster is.
+/// The interval between two polls of a master for the cluster status.
 const STATUS_EVERY: Duration = Duration::from_millis(150);
 
-/// Between two looks at where minions are, at least.
+/// The minimum interval between two polls of a master for its connected minions.
 const MINIONS_EVERY: Duration = Duration::from_millis(200);
 
-/// Pause between two looks at a job.
+/// The pause between two polls of an unfinished job.
 const JOB_LOOK_EVERY: Duration = Duration::from_millis(100);
 
-/// How long a job of a canary is followed: until it was accepted or expired, and some more.
+/// The maximum time for which a canary job is polled. It is longer than the job's time to live, so
+/// that the job has started or expired by then.
 const JOB_WITHIN: Duration = Duration::from_secs(20);
 
-/// How long the last jobs are followed when the drill is over: until they were accepted or expired.
+/// The time for which unfinished canary jobs are still polled after the probes were stopped. It is
+/// long enough for them to start or expire.
 const JOB_AFTER: Duration = Duration::from_secs(12);
 
-/// How long a canary's job may be accepted, in milliseconds: longer than an election and a minion's
-/// move.
+/// The time within which a minion must start a canary job, in milliseconds. It is longer than an
+/// election plus the minion's move to another master.
 const JOB_TTL_MS: u64 = 10_000;
 
-/// What all watchers share.
+/// The state that all probes and steps of a drill share: the clients, the clock and the channel for
+/// notes.
 #[derive(Clone)]
 pub struct Watcher {
-    /// The masters.
+    /// The clients for the cluster's masters.
     pub clients: Clients,
-    /// The drill's id.
+    /// The id of this run of the drill.
     pub drill: String,
-    /// Where notes go. Bounded; the receiver does nothing else.
+    /// The channel to the drill's main loop. It is bounded, but that loop does little except
+    /// receive notes.
     pub notes: mpsc::Sender<Note>,
-    /// Tells the time.
+    /// The clock that timestamps the notes.
     pub clock: Arc<dyn Clock>,
-    /// When the drill began, monotonic.
+    /// The monotonic time at which the drill began.
     pub began: Duration,
-    /// The newest value that was written.
+    /// The value of the newest canary write. Each write increments it to get a unique value.
     pub value: Arc<AtomicU64>,
-    /// Ends the watchers.
+    /// The token that stops all probes when it is cancelled.
     pub stop: CancellationToken,
 }
 
 impl Watcher {
-    /// Milliseconds since the drill began.
+    /// Returns the number of milliseconds since the drill began.
     pub fn now(&self) -> u64 {
-        let passed = self.clock.monotonic().saturating_sub(self.began);
-        cast::millis(passed)
+        let elapsed = self.clock.monotonic().saturating_sub(self.began);
+        cast::millis(elapsed)
     }
 
-    /// Writes down what was seen.
+    /// Sends `note` to the drill's main loop, which records it.
     pub async fn note(&self, note: Note) {
-        // The receiver is gone: the drill is over.
+        // Sending fails only if the drill is over, and then the note is not needed.
         let _ = self.notes.send(note).await;
     }
 
-    /// Adds a remark to the report.
-    pub async fn say(&self, words: impl Into<String>) {
-        self.note(Note::Said { at_ms: self.now(), words: words.into() }).await;
+    /// Records a remark, which is shown to the operator and included in the report.
+    pub async fn say(&self, text: impl Into<String>) {
+        self.note(Note::Said { at_ms: self.now(), words: text.into() }).await;
     }
 
-    /// Waits, but not beyond the end. Whether to go on.
+    /// Sleeps for `pause`. Returns `false` as soon as the probes are stopped, and `true` otherwise.
     async fn pause(&self, pause: Duration) -> bool {
         tokio::select! {
             () = tokio::time::sleep(pause) => true,
@@ -95,14 +103,17 @@ impl Watcher {
         }
     }
 
-    /// Waits until `every` has passed since `since`.
-    async fn next(&self, since: u64, every: Duration) -> bool {
-        let passed = Duration::from_millis(self.now().saturating_sub(since));
-        self.pause(every.saturating_sub(passed)).await
+    /// Sleeps until `interval` has passed since `since_ms`, a time in milliseconds since the drill
+    /// began. Returns `false` if the probes were stopped, and `true` if the caller should continue.
+    async fn next(&self, since_ms: u64, interval: Duration) -> bool {
+        let elapsed = Duration::from_millis(self.now().saturating_sub(since_ms));
+        self.pause(interval.saturating_sub(elapsed)).await
     }
 }
 
-/// Starts all watchers.
+/// Spawns all probes into `tasks`. Each master gets probes for writes, reads, the cluster status
+/// and its minions. The two job probes run only if there are `canaries`, the minions that receive
+/// test jobs.
 pub fn start(watcher: &Watcher, probes: &Probes, canaries: &[String], tasks: &mut JoinSet<()>) {
     for name in watcher.clients.names() {
         tasks.spawn(write(
@@ -129,53 +140,59 @@ pub fn start(watcher: &Watcher, probes: &Probes, canaries: &[String], tasks: &mu
     }
 }
 
-/// How an operation ended that brought an error.
+/// Classifies a failed request as either certainly refused or of unknown outcome.
 pub fn end_of(error: &ClientError) -> End {
     match error {
         ClientError::Refused { failure } if failure.code != ApiErrorCode::Unknown => {
             End::Refused(failure.message.clone())
         }
         ClientError::Forbidden { .. } => End::Refused(error.to_string()),
-        // The request may have arrived all the same: the client knows only that no master answered.
+        // The request may have arrived and taken effect even though no valid response came back.
         ClientError::Refused { .. }
         | ClientError::Unreachable { .. }
         | ClientError::Malformed { .. } => End::Unknown(error.to_string()),
     }
 }
 
-async fn write(watcher: Watcher, master: String, every: Duration) {
+/// Sends a canary write with a new unique value to `master` at every `interval`, and records each
+/// outcome. Runs until the probes are stopped.
+async fn write(watcher: Watcher, master: String, interval: Duration) {
     loop {
         let began_ms = watcher.now();
         let value = watcher.value.fetch_add(1, Ordering::Relaxed) + 1;
         let request = DrillRequest::Canary { drill: watcher.drill.clone(), value };
         let mut client = watcher.clients.client(&master);
-        let answer =
+        let response =
             within(OPERATION_WITHIN, client.post::<_, DrillView>("/v1/drill", &request)).await;
-        let (end, entry) = match &answer {
-            Ok(answer) => (End::Done, answer.value.committed.map(|revision| revision.0)),
+
+        let (end, entry) = match &response {
+            Ok(response) => (End::Done, response.value.committed.map(|revision| revision.0)),
             Err(error) => (end_of(error), None),
         };
         let ended_ms = watcher.now();
         watcher
             .note(Note::Write { master: master.clone(), began_ms, ended_ms, value, end, entry })
             .await;
-        if !watcher.next(began_ms, every).await {
+        if !watcher.next(began_ms, interval).await {
             return;
         }
     }
 }
 
-async fn read(watcher: Watcher, master: String, every: Duration) {
-    let mut told: Option<u64> = None;
+/// Reads the canary value from `master` with a consistent read at every `interval`, until the
+/// probes are stopped. Records each outcome, along with the master's free disk space and its new
+/// state hashes.
+async fn read(watcher: Watcher, master: String, interval: Duration) {
+    let mut last_hashed_entry: Option<u64> = None;
     loop {
         let began_ms = watcher.now();
         let mut client = watcher.clients.client(&master);
-        let answer =
+        let response =
             within(OPERATION_WITHIN, client.get::<DrillView>("/v1/drill", "consistent=true")).await;
         let ended_ms = watcher.now();
-        match answer {
-            Ok(answer) => {
-                let view = answer.value;
+        match response {
+            Ok(response) => {
+                let view = response.value;
                 let value = view.canary;
                 let end = End::Done;
                 watcher
@@ -190,9 +207,14 @@ async fn read(watcher: Watcher, master: String, every: Duration) {
                     })
                     .await;
 
-                let newer = told.map_or(0, |told| told + 1);
-                for (entry, hash) in view.checks.into_iter().filter(|(entry, _)| *entry >= newer) {
-                    told = Some(entry);
+                // A master reports its recent state hashes with every read. Record only the new
+                // ones.
+                let first_new_entry =
+                    last_hashed_entry.map_or(0, |last_hashed_entry| last_hashed_entry + 1);
+                for (entry, hash) in
+                    view.checks.into_iter().filter(|(entry, _)| *entry >= first_new_entry)
+                {
+                    last_hashed_entry = Some(entry);
                     let hash = format!("{hash:016x}");
                     watcher
                         .note(Note::Hash { at_ms: ended_ms, master: master.clone(), entry, hash })
@@ -207,21 +229,23 @@ async fn read(watcher: Watcher, master: String, every: Duration) {
             }
         }
 
-        if !watcher.next(began_ms, every).await {
+        if !watcher.next(began_ms, interval).await {
             return;
         }
     }
 }
 
+/// Polls `master` for the cluster status until the probes are stopped, and records each status or
+/// failure to respond.
 async fn status(watcher: Watcher, master: String) {
     loop {
         let began_ms = watcher.now();
         let mut client = watcher.clients.client(&master);
-        let answer =
+        let response =
             within(LOOK_WITHIN, client.get::<ClusterStatus>("/v1/cluster/status", "")).await;
         let at_ms = watcher.now();
-        let note = match answer {
-            Ok(answer) => status_note(at_ms, &master, &answer.value),
+        let note = match response {
+            Ok(response) => status_note(at_ms, &master, &response.value),
             Err(_) => Note::Silent { at_ms, master: master.clone() },
         };
         watcher.note(note).await;
@@ -231,7 +255,7 @@ async fn status(watcher: Watcher, master: String) {
     }
 }
 
-/// What a master's view of the cluster comes to.
+/// Converts the cluster status that the master `by` reported at `at_ms` into a note.
 pub fn status_note(at_ms: u64, by: &str, status: &ClusterStatus) -> Note {
     let members = status.members.iter().map(|member| {
         let seen = MemberSeen {
@@ -253,73 +277,85 @@ pub fn status_note(at_ms: u64, by: &str, status: &ClusterStatus) -> Note {
     }
 }
 
-/// Asks each master about its own minions: it is the first to know.
+/// Polls `master` for the minions that are connected to it, and records every connection and
+/// disconnection until the probes are stopped. Each master is polled for its own minions because it
+/// notices their changes first.
 async fn minions(watcher: Watcher, master: String) {
-    let mut known: BTreeSet<String> = BTreeSet::new();
+    let mut previous: BTreeSet<String> = BTreeSet::new();
     loop {
         let began_ms = watcher.now();
         let mut client = watcher.clients.client(&master);
-        let answer = within(LOOK_WITHIN, client.get::<MinionList>("/v1/minions", "")).await;
+        let response = within(LOOK_WITHIN, client.get::<MinionList>("/v1/minions", "")).await;
         let at_ms = watcher.now();
 
-        let mut count = 0;
-        let now: BTreeSet<String> = match answer {
-            Ok(answer) => {
-                count = answer.value.minions.len();
-                let own = answer.value.minions.into_iter().filter(|minion| {
+        let mut minion_count = 0;
+        let current: BTreeSet<String> = match response {
+            Ok(response) => {
+                minion_count = response.value.minions.len();
+                let own_minions = response.value.minions.into_iter().filter(|minion| {
                     minion.presence == Presence::Connected
                         && minion.master.as_deref() == Some(master.as_str())
                 });
-                own.map(|minion| minion.id.to_string()).collect()
+                own_minions.map(|minion| minion.id.to_string()).collect()
             }
-            // The minions of a silent master count as disconnected until a master reports them.
+            // If the master does not respond, treat its minions as disconnected.
             Err(_) => BTreeSet::new(),
         };
 
-        for minion in known.symmetric_difference(&now) {
-            let (minion, attached) = (minion.clone(), now.contains(minion));
+        for minion in previous.symmetric_difference(&current) {
+            let attached = current.contains(minion);
+            let minion = minion.clone();
             watcher.note(Note::Moved { at_ms, minion, master: master.clone(), attached }).await;
         }
 
-        known = now;
+        previous = current;
 
-        // A list of thousands costs the master some milliseconds of one core.
-        if !watcher.next(began_ms, MINIONS_EVERY + Duration::from_millis(count as u64)).await {
+        // Poll large fleets less often. Listing thousands of minions costs the master some
+        // milliseconds of CPU time.
+        if !watcher.next(began_ms, MINIONS_EVERY + Duration::from_millis(minion_count as u64)).await
+        {
             return;
         }
     }
 }
 
-async fn ping(watcher: Watcher, canaries: Vec<String>, every: Duration) {
+/// Submits `test.ping` for all `canaries` at every `interval`, through each master in turn. After
+/// the probes are stopped, waits for the jobs that are still running.
+async fn ping(watcher: Watcher, canaries: Vec<String>, interval: Duration) {
     let masters = watcher.clients.names();
-    let mut under_way = JoinSet::new();
-    for turn in 0_usize.. {
+    let mut running_jobs = JoinSet::new();
+    for round in 0_usize.. {
         let began_ms = watcher.now();
-        let master = masters[turn % masters.len()].clone();
+        let master = masters[round % masters.len()].clone();
         let job = Submit {
             ttl_ms: Some(JOB_TTL_MS),
             ..jobs::job(TargetKind::List, &canaries.join(","), "test.ping", &[])
         };
-        under_way.spawn(follow(watcher.clone(), JobKind::Ping, master, job));
-        if !watcher.next(began_ms, every).await {
+        running_jobs.spawn(follow(watcher.clone(), JobKind::Ping, master, job));
+        if !watcher.next(began_ms, interval).await {
             break;
         }
-        while under_way.try_join_next().is_some() {}
+        while running_jobs.try_join_next().is_some() {}
     }
 
-    while under_way.join_next().await.is_some() {}
+    while running_jobs.join_next().await.is_some() {}
 }
 
+/// Regularly submits a job that appends its jid to a file on one canary minion, so that executions
+/// can be counted later. Cycles through all combinations of master and canary until the probes are
+/// stopped, and then waits for the jobs that are still running.
 async fn mark(watcher: Watcher, canaries: Vec<String>, probes: Probes) {
     let masters = watcher.clients.names();
-    let mut under_way = JoinSet::new();
-    for turn in 0_usize.. {
+    let mut running_jobs = JoinSet::new();
+    for round in 0_usize.. {
         let began_ms = watcher.now();
-        let master = masters[turn % masters.len()].clone();
-        let minion = &canaries[turn / masters.len() % canaries.len()];
-        let pause = probes.mark_runs_ms as f64 / 1_000.0;
+        let master = masters[round % masters.len()].clone();
+        let minion = &canaries[round / masters.len() % canaries.len()];
+
+        // The job keeps running for a while, so that faults can hit it in the middle.
+        let run_seconds = probes.mark_runs_ms as f64 / 1_000.0;
         let script = format!(
-            "echo \"$SALTERN_JOB\" >> '{}' && sleep {pause}",
+            "echo \"$SALTERN_JOB\" >> '{}' && sleep {run_seconds}",
             notes_file(&watcher.drill, minion)
         );
         let arguments = [Value::String(script)];
@@ -327,27 +363,27 @@ async fn mark(watcher: Watcher, canaries: Vec<String>, probes: Probes) {
             ttl_ms: Some(JOB_TTL_MS),
             ..jobs::job(TargetKind::List, minion, "cmd.run", &arguments)
         };
-        under_way.spawn(follow(watcher.clone(), JobKind::Mark, master, job));
+        running_jobs.spawn(follow(watcher.clone(), JobKind::Mark, master, job));
         if !watcher.next(began_ms, Duration::from_millis(probes.mark_every_ms)).await {
             break;
         }
 
-        while under_way.try_join_next().is_some() {}
+        while running_jobs.try_join_next().is_some() {}
     }
 
-    while under_way.join_next().await.is_some() {}
+    while running_jobs.join_next().await.is_some() {}
 }
 
-/// Where a canary notes down what it ran.
+/// Returns the path of the file on a canary minion in which the drill's jobs record their jids.
 pub fn notes_file(drill: &str, minion: &str) -> String {
-    let plain = |text: &str| {
+    let sanitize = |text: &str| {
         text.replace(|c: char| !c.is_ascii_alphanumeric() && c != '-' && c != '.', "_")
     };
-    format!("/tmp/saltern-drill-{}-{}.notes", plain(drill), plain(minion))
+    format!("/tmp/saltern-drill-{}-{}.notes", sanitize(drill), sanitize(minion))
 }
 
-/// Submits a job through one master, and follows it until all targets answered, through any master
-/// that knows it.
+/// Submits `job` to `master`, waits until it finishes or the wait times out, and records a
+/// [`Note::Job`]. The wait may use any master.
 pub async fn follow(watcher: Watcher, kind: JobKind, master: String, job: Submit) {
     let began_ms = watcher.now();
     let mut client = watcher.clients.client(&master);
@@ -355,9 +391,9 @@ pub async fn follow(watcher: Watcher, kind: JobKind, master: String, job: Submit
     let acked_ms = watcher.now();
 
     let (jid, end, targeted) = match submitted {
-        Ok(answer) => {
-            let targeted = answer.value.targeted.iter().map(ToString::to_string).collect();
-            (Some(answer.value.jid), End::Done, targeted)
+        Ok(response) => {
+            let targeted = response.value.targeted.iter().map(ToString::to_string).collect();
+            (Some(response.value.jid), End::Done, targeted)
         }
         Err(error) => (None, end_of(&error), Vec::new()),
     };
@@ -372,12 +408,14 @@ pub async fn follow(watcher: Watcher, kind: JobKind, master: String, job: Submit
         .await;
 }
 
-/// Whether all targets answered in time.
+/// Polls the job `jid`, preferably at `master`, until it is done. Returns whether all targeted
+/// minions returned. Returns `false` after a timeout, which is shortened once the probes are
+/// stopped.
 async fn settle(watcher: &Watcher, master: &str, jid: JobId) -> bool {
-    let look = async {
+    let poll = async {
         loop {
-            // A client a look: one that has seen newer revisions would wait for them at a master
-            // that is behind.
+            // Use a new client for each poll. A client that has seen a newer revision would make a
+            // lagging master wait until it has caught up.
             let mut client = watcher.clients.client_from(master);
             let view =
                 within(LOOK_WITHIN, client.get::<JobView>(&format!("/v1/jobs/{jid}"), "")).await;
@@ -395,7 +433,7 @@ async fn settle(watcher: &Watcher, master: &str, jid: JobId) -> bool {
         tokio::time::sleep(JOB_AFTER).await;
     };
     tokio::select! {
-        settled = tokio::time::timeout(JOB_WITHIN, look) => settled.unwrap_or(false),
+        settled = tokio::time::timeout(JOB_WITHIN, poll) => settled.unwrap_or(false),
         () = given_up => false,
     }
 }

@@ -1,9 +1,9 @@
-//! A backup, proven: taken from the cluster, restored into an empty one on this machine, compared,
-//! and thrown away.
+//! The drill step that verifies a backup. It takes a backup of the cluster, restores it into a
+//! scratch cluster on this machine, compares the two, and deletes the scratch cluster.
 //!
-//! The scratch cluster is one master on an address of loopback, in a temporary directory. It is
-//! restored for practice, without the root key: its CA is its own, so that no minion would follow
-//! it.
+//! The scratch cluster is a single master on a loopback address, in a temporary directory. It is
+//! restored with `--practice` and without the root key. It therefore gets its own CA, and no real
+//! minion would trust it.
 
 use crate::clients::within;
 use crate::note::Note;
@@ -20,62 +20,77 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long each step may take: a large truth is gigabytes.
+/// The timeout for each request of the backup check. It is long because a large cluster stores
+/// gigabytes.
 const STEP_WITHIN: Duration = Duration::from_secs(300);
 
-/// How long the scratch cluster may take to serve.
+/// The maximum time to wait for the scratch cluster to serve requests.
 const UP_WITHIN: Duration = Duration::from_secs(60);
 
-/// Jobs that are compared, the newest first.
+/// The number of newest jobs that are compared between the cluster and its restored backup.
 const JOBS_MAX: usize = 100;
 
-/// Settings that a drill or the restore changes by itself.
+/// The settings that are not compared, because the drill or the restore itself changes them.
 const NOT_COMPARED: [&str; 3] = ["drill_canary", "drills_allowed", "timing"];
 
-/// Keys with their states, settings, jobs.
+/// The data of a cluster that is compared with its restored backup.
 struct Content {
+    /// One line per minion key, with its id, state and fingerprint.
     keys: BTreeSet<String>,
     settings: Map,
+    /// One line for each of the newest jobs, with its jid and function.
     jobs: BTreeSet<String>,
 }
 
 impl Content {
+    /// Reads the keys, settings and newest jobs of the cluster behind `client`.
     async fn of(client: &mut Client) -> Result<Self, String> {
-        let told = |error: saltern_client::ClientError| error.to_string();
+        let to_message = |error: saltern_client::ClientError| error.to_string();
         let keys = within(STEP_WITHIN, client.get::<Vec<KeyView>>("/v1/keys", ""))
             .await
-            .map_err(told)?
+            .map_err(to_message)?
             .value;
         let key = |key: &KeyView| format!("{} {:?} {}", key.minion, key.state, key.fingerprint);
-        let mut settings =
-            within(STEP_WITHIN, client.get::<Map>("/v1/config", "")).await.map_err(told)?.value;
+
+        let mut settings = within(STEP_WITHIN, client.get::<Map>("/v1/config", ""))
+            .await
+            .map_err(to_message)?
+            .value;
         settings.retain(|name, _| !NOT_COMPARED.contains(&name.as_str()));
+
         let page = format!("limit={JOBS_MAX}");
         let page = within(STEP_WITHIN, client.get::<JobPage>("/v1/jobs", &page))
             .await
-            .map_err(told)?
+            .map_err(to_message)?
             .value;
         let jobs = page.jobs.iter().map(|job| format!("{} {}", job.jid, job.function)).collect();
         Ok(Self { keys: keys.iter().map(key).collect(), settings, jobs })
     }
 }
 
-/// Makes the backup and proves it. An error says why it could not be tried.
+/// Takes a backup of the cluster, restores it into a scratch cluster and compares the two. Returns
+/// a [`Note::Restored`] with the differences.
+///
+/// Fails with a message if the backup cannot be downloaded or restored, or if either cluster cannot
+/// be read.
 pub async fn perform(watcher: &Watcher) -> Result<Note, String> {
     let began = watcher.now();
     let dir = tempfile::Builder::new()
         .prefix("saltern-scratch-")
         .tempdir()
         .map_err(|error| error.to_string())?;
+
+    // The cluster keeps changing, so read its data both before and after the backup.
     let before = Content::of(&mut watcher.clients.any()).await?;
     let archive = dir.path().join("archive");
     let bytes = download(&mut watcher.clients.any(), &archive).await?;
     watcher.say(format!("the backup has {bytes} bytes")).await;
     let after = Content::of(&mut watcher.clients.any()).await?;
 
+    // Restore the backup into a scratch master, start it and read its data.
     let plan = Plan { masters: 1, dir: dir.path().join("scratch"), ..Plan::default() };
     let mut fleet = Fleet::lay_out(plan).map_err(|error| error.to_string())?;
-    let words = [
+    let arguments = [
         "restore".into(),
         archive.display().to_string(),
         "--practice".into(),
@@ -84,102 +99,127 @@ pub async fn perform(watcher: &Watcher) -> Result<Note, String> {
     ];
 
     let program = fleet.binaries().master.clone();
-    let restored = tokio::task::spawn_blocking(move || process::run(&program, &words, "")).await;
+    let restored =
+        tokio::task::spawn_blocking(move || process::run(&program, &arguments, "")).await;
     restored.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
     fleet.start_master(0).map_err(|error| error.to_string())?;
-    let scratch = serving(&fleet).await.map_err(|error| fleet.first_dead().unwrap_or(error))?;
-    let held = Content::of(&mut client_of(&fleet)).await?;
+    let scratch_status =
+        serving(&fleet).await.map_err(|error| fleet.first_dead().unwrap_or(error))?;
+    let restored_data = Content::of(&mut client_of(&fleet)).await?;
     drop(fleet);
-    let (compared, mut differs) = compare(&before, &after, &held);
-    if scratch.jobs_open != 0 {
-        differs.push(format!("{} jobs are open that should be cancelled", scratch.jobs_open));
+
+    // Besides preserving the data, a restore must cancel all jobs that were open.
+    let (compared, mut differences) = compare(&before, &after, &restored_data);
+    if scratch_status.jobs_open != 0 {
+        differences
+            .push(format!("{} jobs are open that should be cancelled", scratch_status.jobs_open));
     }
 
     let at_ms = watcher.now();
     watcher
-        .say(format!("restored and compared: {}; {} differ", compared.join(", "), differs.len()))
+        .say(format!(
+            "restored and compared: {}; {} differ",
+            compared.join(", "),
+            differences.len()
+        ))
         .await;
-    Ok(Note::Restored { at_ms, took_ms: at_ms.saturating_sub(began), compared, differs })
+    Ok(Note::Restored {
+        at_ms,
+        took_ms: at_ms.saturating_sub(began),
+        compared,
+        differs: differences,
+    })
 }
 
 fn client_of(fleet: &Fleet) -> Client {
     Client::new(vec![Server::Unix(fleet.masters[0].socket())], Arc::new(SystemEntropy), None)
 }
 
+/// Waits until the scratch cluster has a quorum and returns its status. Fails with the last problem
+/// after a timeout.
 async fn serving(fleet: &Fleet) -> Result<ClusterStatus, String> {
-    let mut last = "nothing".to_owned();
-    let look = async {
+    let mut last_problem = "nothing".to_owned();
+    let poll = async {
         loop {
             match client_of(fleet)
                 .get::<ClusterStatus>("/v1/cluster/status", "consistent=true")
                 .await
             {
-                Ok(answer) if answer.value.quorum => return answer.value,
-                Ok(_) => last = "no quorum".into(),
-                Err(error) => last = error.to_string(),
+                Ok(response) if response.value.quorum => return response.value,
+                Ok(_) => last_problem = "no quorum".into(),
+                Err(error) => last_problem = error.to_string(),
             }
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
     };
 
-    let served = tokio::time::timeout(UP_WITHIN, look).await;
+    let served = tokio::time::timeout(UP_WITHIN, poll).await;
     served.map_err(|_| {
-        format!("the restored cluster does not serve after {} s: {last}", UP_WITHIN.as_secs())
+        format!(
+            "the restored cluster does not serve after {} s: {last_problem}",
+            UP_WITHIN.as_secs()
+        )
     })
 }
 
-/// What was there before the backup and is there behind it must be in it; what is in it must have
-/// been there on one of both sides.
-fn compare(before: &Content, after: &Content, held: &Content) -> (Vec<String>, Vec<String>) {
-    let mut differs = Vec::new();
-    for (what, before, after, held) in [
-        ("key", &before.keys, &after.keys, &held.keys),
-        ("job", &before.jobs, &after.jobs, &held.jobs),
+/// Compares the `restored` backup with the cluster's data from `before` and `after` the backup.
+/// Returns descriptions of how much was compared, and of the differences.
+///
+/// Every key and job that existed both before and after must be in the backup. Every key and
+/// setting in the backup must have existed before or after.
+fn compare(before: &Content, after: &Content, restored: &Content) -> (Vec<String>, Vec<String>) {
+    let mut differences = Vec::new();
+    for (kind, before, after, restored) in [
+        ("key", &before.keys, &after.keys, &restored.keys),
+        ("job", &before.jobs, &after.jobs, &restored.jobs),
     ] {
-        // The oldest of a page of jobs leave it while newer ones come.
-        let oldest = held.first();
+        // Only the newest jobs are listed, so ignore jobs older than the oldest in the backup's
+        // list.
+        let oldest = restored.first();
         let is_comparable =
-            |one: &&String| what == "key" || oldest.is_none_or(|oldest| *one >= oldest);
-        differs.extend(
+            |item: &&String| kind == "key" || oldest.is_none_or(|oldest| *item >= oldest);
+        differences.extend(
             before
                 .intersection(after)
                 .filter(is_comparable)
-                .filter(|one| !held.contains(*one))
-                .map(|one| format!("the {what} {one} is missing")),
+                .filter(|item| !restored.contains(*item))
+                .map(|item| format!("the {kind} {item} is missing")),
         );
 
-        if what == "key" {
+        if kind == "key" {
             let known: BTreeSet<&String> = before.union(after).collect();
-            differs.extend(
-                held.iter()
-                    .filter(|one| !known.contains(one))
-                    .map(|one| format!("the {what} {one} was never there")),
+            differences.extend(
+                restored
+                    .iter()
+                    .filter(|item| !known.contains(item))
+                    .map(|item| format!("the {kind} {item} was never there")),
             );
         }
     }
 
-    for (name, value) in &held.settings {
+    for (name, value) in &restored.settings {
         let known = [before.settings.get(name), after.settings.get(name)];
         if !known.contains(&Some(value)) {
             let before = known[0].cloned().unwrap_or(Value::Null);
-            differs.push(format!("the setting {name} is {value} and was {before}"));
+            differences.push(format!("the setting {name} is {value} and was {before}"));
         }
     }
 
     let compared = vec![
-        format!("{} keys", held.keys.len()),
-        format!("{} settings", held.settings.len()),
-        format!("{} jobs", held.jobs.len()),
+        format!("{} keys", restored.keys.len()),
+        format!("{} settings", restored.settings.len()),
+        format!("{} jobs", restored.jobs.len()),
     ];
-    (compared, differs)
+    (compared, differences)
 }
 
+/// Downloads a backup of the cluster into `file` and returns its size in bytes.
 async fn download(client: &mut Client, file: &Path) -> Result<u64, String> {
-    let refuse = |error: std::io::Error| format!("{}: {error}", file.display());
+    let file_error = |error: std::io::Error| format!("{}: {error}", file.display());
     let mut reply = within(STEP_WITHIN, client.download("/v1/snapshot"))
         .await
         .map_err(|error| error.to_string())?;
-    let mut out = std::fs::File::create(file).map_err(refuse)?;
+    let mut out = std::fs::File::create(file).map_err(file_error)?;
     let mut bytes = 0;
     loop {
         let chunk = tokio::time::timeout(STEP_WITHIN, reply.chunk())
@@ -188,7 +228,7 @@ async fn download(client: &mut Client, file: &Path) -> Result<u64, String> {
         let Some(chunk) = chunk else { return Ok(bytes) };
         let chunk = chunk.map_err(|error| format!("the backup broke off: {error:?}"))?;
         bytes += chunk.len() as u64;
-        out.write_all(&chunk).map_err(refuse)?;
+        out.write_all(&chunk).map_err(file_error)?;
     }
 }
 
@@ -206,21 +246,23 @@ mod tests {
     fn what_came_or_went_during_the_backup_may_be_in_it_or_not() {
         let before = content(&["a", "b"], &["1", "2"], 5);
         let after = content(&["b", "c"], &["1", "2", "3"], 6);
-        for held in
+        for restored in
             [content(&["a", "b"], &["1", "2"], 5), content(&["b", "c"], &["1", "2", "3"], 6)]
         {
-            assert_eq!(compare(&before, &after, &held).1, Vec::<String>::new());
+            assert_eq!(compare(&before, &after, &restored).1, Vec::<String>::new());
         }
 
-        let (_, differs) = compare(&before, &after, &content(&["a", "x"], &["1"], 7));
-        assert_eq!(differs.len(), 4, "{differs:?}");
+        let (_, differences) = compare(&before, &after, &content(&["a", "x"], &["1"], 7));
+        assert_eq!(differences.len(), 4, "{differences:?}");
         assert!(
-            differs[0].contains("the key b is missing") && differs[1].contains("x was never there"),
-            "{differs:?}"
+            differences[0].contains("the key b is missing")
+                && differences[1].contains("x was never there"),
+            "{differences:?}"
         );
         assert!(
-            differs[2].contains("the job 2") && differs[3].contains("job_ttl_ms is 7 and was 5"),
-            "{differs:?}"
+            differences[2].contains("the job 2")
+                && differences[3].contains("job_ttl_ms is 7 and was 5"),
+            "{differences:?}"
         );
     }
 }

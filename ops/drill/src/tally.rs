@@ -1,5 +1,7 @@
-//! What became of every job, from two sides that do not know of each other: the masters' tables,
-//! and the canaries' own notes.
+//! Collects the final state of every canary job at the end of a drill.
+//!
+//! The data comes from two independent sources: the masters' job records, and the files in which
+//! the canary minions logged each job that they ran.
 
 use crate::clients::{Clients, within};
 use crate::note::Note;
@@ -12,16 +14,17 @@ use saltern_wire::{JobId, Value};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// How long one question may take.
+/// The timeout for one request to a master.
 const ANSWER_WITHIN: Duration = Duration::from_secs(8);
 
-/// How long a canary may take to hand its notes in.
+/// The maximum time to wait for a canary minion to return its log of executed jobs.
 const NOTES_WITHIN: Duration = Duration::from_secs(40);
 
-/// Attempts at one question.
+/// The number of attempts to read one job's record from one master.
 const ATTEMPTS: u32 = 3;
 
-/// Reads what the masters hold of every acknowledged job, and what the canaries noted down.
+/// Returns notes with each master's record of every acknowledged job in `notes`, followed by each
+/// canary minion's log of the jobs that it ran.
 pub async fn read(
     clients: &Clients,
     drill: &str,
@@ -36,31 +39,33 @@ pub async fn read(
         })
         .collect();
 
+    // Query the masters concurrently, each for one job after another.
     let by_master = clients.names().into_iter().map(|master| {
         let jids = &jids;
         async move {
-            let mut told = Vec::new();
+            let mut records = Vec::new();
             for jid in jids {
-                told.extend(truth(clients, &master, jid).await);
+                records.extend(truth(clients, &master, jid).await);
             }
-            told
+            records
         }
     });
 
-    let mut told: Vec<Note> =
+    let mut records: Vec<Note> =
         futures::future::join_all(by_master).await.into_iter().flatten().collect();
     for minion in canaries {
-        told.push(ran(clients, drill, minion).await);
+        records.push(ran(clients, drill, minion).await);
     }
 
-    told
+    records
 }
 
-/// What one master holds of a job; nothing if it does not say.
+/// Reads the record of the job `jid` from `master` with a consistent read. An unknown job gives a
+/// note with `known: false`. Returns `None` if all attempts fail.
 async fn truth(clients: &Clients, master: &str, jid: &str) -> Option<Note> {
     for _ in 0..ATTEMPTS {
         let mut client = clients.client(master);
-        let answer = within(
+        let response = within(
             ANSWER_WITHIN,
             client.get::<JobView>(&format!("/v1/jobs/{jid}"), "consistent=true"),
         )
@@ -68,10 +73,10 @@ async fn truth(clients: &Clients, master: &str, jid: &str) -> Option<Note> {
 
         let jid = jid.to_owned();
         let master = master.to_owned();
-        match answer {
-            Ok(answer) => {
-                let returned = answer.value.returns.keys().map(ToString::to_string).collect();
-                let missing = answer
+        match response {
+            Ok(response) => {
+                let returned = response.value.returns.keys().map(ToString::to_string).collect();
+                let missing = response
                     .value
                     .missing
                     .iter()
@@ -103,25 +108,28 @@ async fn truth(clients: &Clients, master: &str, jid: &str) -> Option<Note> {
     None
 }
 
-/// Has a canary hand in its notes, and throw them away.
+/// Reads and then deletes the file in which the canary `minion` logged the jobs that it ran.
+/// Returns a [`Note::Ran`] with the counts, or with the error.
 async fn ran(clients: &Clients, drill: &str, minion: &str) -> Note {
     let file = notes_file(drill, minion);
 
-    // One that ran nothing has no notes, and says so with an empty text.
+    // A minion that ran no job has no file, and returns empty output.
     let script = format!("if [ -e '{file}' ]; then sort '{file}' | uniq -c; fi");
-    let handed_in = shell(&mut clients.any(), minion, script).await;
-    if handed_in.is_ok() {
-        // A leftover file does no harm.
+    let log = shell(&mut clients.any(), minion, script).await;
+    if log.is_ok() {
+        // Ignore errors, since a leftover file does no harm.
         let _ = shell(&mut clients.any(), minion, format!("rm -f '{file}'")).await;
     }
 
     let minion = minion.to_owned();
-    match handed_in {
+    match log {
         Ok(text) => Note::Ran { minion, jobs: counted(&text), failed: None },
-        Err(cause) => Note::Ran { minion, jobs: BTreeMap::new(), failed: Some(cause) },
+        Err(error) => Note::Ran { minion, jobs: BTreeMap::new(), failed: Some(error) },
     }
 }
 
+/// Runs `script` on `minion` with `cmd.run` and returns its output. Fails with a message if the job
+/// fails or does not return in time.
 async fn shell(client: &mut Client, minion: &str, script: String) -> Result<String, String> {
     let job = jobs::job(TargetKind::List, minion, "cmd.run", &[Value::String(script)]);
     let submitted = within(ANSWER_WITHIN, jobs::submit(client, &job))
@@ -140,7 +148,8 @@ async fn shell(client: &mut Client, minion: &str, script: String) -> Result<Stri
     }
 }
 
-/// Reads what `uniq -c` prints: a number and a job's id a line.
+/// Parses the output of `uniq -c`, a count and a jid per line, into a map from jid to count.
+/// Malformed lines are skipped.
 fn counted(text: &str) -> BTreeMap<String, u64> {
     let line = |line: &str| {
         let (times, jid) = line.trim().split_once(' ')?;

@@ -1,11 +1,10 @@
-//! What a drill has to undo for the whole cluster: a key that it rejected, a master that it
-//! drained.
+//! Tracks and undoes a drill's cluster-wide changes: rejected keys and drained masters.
 //!
-//! ```text
-//!   owe (every master knows it) ─▶ do it ─▶ perform ─▶ settle        and where this program ends in between, masters perform it
-//! ```
+//! Before the drill makes such a change, it adds the matching undo to a list and sends that list to
+//! the masters. Later it performs the undo and removes it from the list. If this program dies in
+//! between, the masters perform the undo themselves.
 //!
-//! **Invariant.** An undo is settled only after its effect was seen.
+//! An undo is removed from the list only after its effect has been confirmed.
 
 use crate::clients::{ANSWER_WITHIN, Clients, within};
 use parking_lot::Mutex;
@@ -18,13 +17,15 @@ use saltern_wire::key::KeyState;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long a master believes in its coordinator without a word.
+/// The duration of a drill's lease at a master, in milliseconds. A master that gets no renewal for
+/// this long ends the drill and undoes its effects.
 pub const LEASE_MS: u64 = 12_000;
 
-/// Between two attempts.
+/// The pause between two attempts at an undo.
 const AGAIN_EVERY: Duration = Duration::from_millis(500);
 
-/// The debts of one drill, and the word that tells masters of them. Cheap to clone.
+/// The cluster-wide changes that a drill still has to undo. Every lease renewal sends this list to
+/// the masters. Clones share the list.
 #[derive(Clone)]
 pub struct Owed {
     drill: String,
@@ -33,31 +34,32 @@ pub struct Owed {
 }
 
 impl Owed {
-    /// None yet.
+    /// Creates an empty list for the drill with the id `drill` and the given title.
     pub fn new(drill: &str, title: &str) -> Self {
         Self { drill: drill.into(), title: title.into(), undo_list: Arc::default() }
     }
 
-    /// Something is about to be done that this undoes.
+    /// Adds an undo to the list. Call this before making the change that it reverts.
     pub fn add(&self, undo: Undo) {
         let mut undo_list = self.undo_list.lock();
         undo_list.version += 1;
         undo_list.undos.push(undo);
     }
 
-    /// It is undone.
+    /// Removes an undo from the list, after it has been performed.
     pub fn settle(&self, undo: &Undo) {
         let mut undo_list = self.undo_list.lock();
         undo_list.version += 1;
-        undo_list.undos.retain(|due| due != undo);
+        undo_list.undos.retain(|pending| pending != undo);
     }
 
-    /// What is left, in order.
+    /// Returns the undos that are still pending, oldest first.
     pub fn left(&self) -> Vec<Undo> {
         self.undo_list.lock().undos.clone()
     }
 
-    /// The coordinator is still there, and this is what it owes.
+    /// Returns the request that renews the drill's lease at a master and carries the current list
+    /// of undos.
     pub fn word(&self) -> DrillRequest {
         let drill = self.drill.clone();
         let title = self.title.clone();
@@ -66,29 +68,30 @@ impl Owed {
     }
 }
 
-/// Undoes something, again and again for as long as `patience`.
-pub async fn perform(
-    undo: &Undo,
-    clients: &Clients,
-    patience: Duration,
-) -> Result<(), ClientError> {
-    let mut last = None;
+/// Performs `undo` through any master, retrying until it succeeds or `timeout` has passed.
+///
+/// Fails after the timeout, with the last attempt's error or with the code `Unknown` if no attempt
+/// completed.
+pub async fn perform(undo: &Undo, clients: &Clients, timeout: Duration) -> Result<(), ClientError> {
+    let mut last_error = None;
     let attempts = async {
         while let Err(error) = once(undo, clients).await {
-            last = Some(error);
+            last_error = Some(error);
             tokio::time::sleep(AGAIN_EVERY).await;
         }
     };
 
-    let done = tokio::time::timeout(patience, attempts).await;
+    let done = tokio::time::timeout(timeout, attempts).await;
     done.map_err(|_| {
-        let message = || format!("no answer within {} ms", patience.as_millis());
-        last.unwrap_or_else(|| ClientError::Refused {
+        let message = || format!("no answer within {} ms", timeout.as_millis());
+        last_error.unwrap_or_else(|| ClientError::Refused {
             failure: ApiError::new(ApiErrorCode::Unknown, message()),
         })
     })
 }
 
+/// Makes one attempt to perform `undo` through any master. Succeeds too if a key turns out to be
+/// accepted already.
 async fn once(undo: &Undo, clients: &Clients) -> Result<(), ClientError> {
     let mut client = clients.any();
     match undo {
@@ -110,9 +113,9 @@ async fn once(undo: &Undo, clients: &Clients) -> Result<(), ClientError> {
             match within(ANSWER_WITHIN, client.post::<_, KeyChanges>("/v1/keys/accept", &decision))
                 .await
             {
-                Ok(answer) if !answer.value.changed.is_empty() => Ok(()),
-                // Nothing changed: because it is accepted already, by an answer that got lost or by
-                // an operator?
+                Ok(response) if !response.value.changed.is_empty() => Ok(()),
+                // Nothing changed. The key may already be accepted, by an earlier attempt whose
+                // response was lost or by an operator.
                 Ok(_) => require_accepted(&mut client, fingerprint, "nothing was accepted").await,
                 Err(ClientError::Refused { failure }) if failure.code == ApiErrorCode::Conflict => {
                     require_accepted(&mut client, fingerprint, &failure.message).await
@@ -123,12 +126,12 @@ async fn once(undo: &Undo, clients: &Clients) -> Result<(), ClientError> {
     }
 }
 
-/// Whether a majority holds the key to be accepted; `cause` is what was said instead of accepting
-/// it.
+/// Checks with a consistent read that the key with `fingerprint` is accepted. If it is not, fails
+/// with a `Conflict` error whose text is `message`.
 async fn require_accepted(
     client: &mut Client,
     fingerprint: &Fingerprint,
-    cause: &str,
+    message: &str,
 ) -> Result<(), ClientError> {
     let keys = within(ANSWER_WITHIN, client.get::<Vec<KeyView>>("/v1/keys", "consistent=true"))
         .await?
@@ -136,7 +139,7 @@ async fn require_accepted(
     if keys.iter().any(|key| key.fingerprint == *fingerprint && key.state == KeyState::Accepted) {
         return Ok(());
     }
-    Err(ClientError::Refused { failure: ApiError::new(ApiErrorCode::Conflict, cause) })
+    Err(ClientError::Refused { failure: ApiError::new(ApiErrorCode::Conflict, message) })
 }
 
 #[cfg(test)]
@@ -149,24 +152,30 @@ mod tests {
 
     #[test]
     fn every_word_says_what_is_left_and_a_later_one_is_known_by_its_edition() {
-        let owed = Owed::new("d1", "a drain");
-        let said = |owed: &Owed| {
-            let DrillRequest::Renew { undo_list, .. } = owed.word() else { panic!("it renews") };
+        let pending = Owed::new("d1", "a drain");
+        let renewal_content = |pending: &Owed| {
+            let DrillRequest::Renew { undo_list, .. } = pending.word() else { panic!("it renews") };
             (undo_list.version, undo_list.undos)
         };
-        assert_eq!(said(&owed), (0, vec![]));
+        assert_eq!(renewal_content(&pending), (0, vec![]));
 
-        owed.add(undrain("m1"));
-        owed.add(undrain("m2"));
-        assert_eq!(said(&owed), (2, vec![undrain("m1"), undrain("m2")]));
+        pending.add(undrain("m1"));
+        pending.add(undrain("m2"));
+        assert_eq!(renewal_content(&pending), (2, vec![undrain("m1"), undrain("m2")]));
 
-        owed.settle(&undrain("m1"));
-        assert_eq!((said(&owed), owed.left()), ((3, vec![undrain("m2")]), vec![undrain("m2")]));
+        pending.settle(&undrain("m1"));
+        assert_eq!(
+            (renewal_content(&pending), pending.left()),
+            ((3, vec![undrain("m2")]), vec![undrain("m2")])
+        );
     }
 
     #[test]
     fn a_drill_that_owes_nothing_speaks_as_before() {
-        let word = serde_json::to_value(Owed::new("d1", "a crash").word()).expect("JSON");
-        assert!(word.get("undo_list").is_none(), "a master of an earlier version takes it: {word}");
+        let renewal = serde_json::to_value(Owed::new("d1", "a crash").word()).expect("JSON");
+        assert!(
+            renewal.get("undo_list").is_none(),
+            "a master of an earlier version takes it: {renewal}"
+        );
     }
 }

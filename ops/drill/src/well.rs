@@ -1,35 +1,39 @@
-//! Whether a cluster is well: every voter answers, all name the same leader, none is far behind.
+//! The health check that a drill uses before and after its faults. A cluster is healthy if all
+//! masters respond and reach each other, all name the same leader, and none lags far behind.
 
 use crate::clients::{Clients, within};
 use saltern_wire::api::ClusterStatus;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// Entries that a master may be behind: a canary writes some dozens a second.
+/// The maximum number of log entries by which a healthy master may lag. The drill's test writes add
+/// a few dozen entries per second.
 const LAG_MAX: u64 = 200;
 
-/// Between two looks.
+/// The pause between two health checks.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 
-/// How long one master may take to answer.
+/// The timeout for one master's response to a health check.
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
 
-/// Looks once. An error says what is not as it should be. `minions` are those that have to be
-/// connected at least.
-pub async fn look(clients: &Clients, minions: Option<u64>) -> Result<(), String> {
+/// Checks once whether the cluster is healthy according to every master. If `minions_min` is set,
+/// at least that many minions must be connected.
+///
+/// Fails with a description of the first problem found.
+pub async fn look(clients: &Clients, minions_min: Option<u64>) -> Result<(), String> {
     let mut leaders = BTreeSet::new();
     for name in clients.names() {
         let mut client = clients.client(&name);
-        let answer =
+        let response =
             within(ANSWER_WITHIN, client.get::<ClusterStatus>("/v1/cluster/status", "")).await;
-        let status = answer.map_err(|error| format!("{name} does not answer: {error}"))?.value;
+        let status = response.map_err(|error| format!("{name} does not answer: {error}"))?.value;
         if !status.quorum {
             return Err(format!("{name} has no contact to a majority"));
         }
 
         leaders.insert(status.leader.clone().ok_or_else(|| format!("{name} knows no leader"))?);
-        if let Some(silent) = status.members.iter().find(|member| !member.reachable) {
-            return Err(format!("{name} does not reach {}", silent.name));
+        if let Some(unreachable) = status.members.iter().find(|member| !member.reachable) {
+            return Err(format!("{name} does not reach {}", unreachable.name));
         }
         if let Some(behind) =
             status.members.iter().find(|member| member.lag.is_some_and(|lag| lag > LAG_MAX))
@@ -37,11 +41,11 @@ pub async fn look(clients: &Clients, minions: Option<u64>) -> Result<(), String>
             return Err(format!("{} is {} entries behind", behind.name, behind.lag.unwrap_or(0)));
         }
 
-        if minions.is_some_and(|minions| status.minions_connected < minions) {
+        if minions_min.is_some_and(|minions_min| status.minions_connected < minions_min) {
             return Err(format!(
                 "{} minions are connected, {} were before",
                 status.minions_connected,
-                minions.unwrap_or(0)
+                minions_min.unwrap_or(0)
             ));
         }
     }
@@ -55,23 +59,25 @@ pub async fn look(clients: &Clients, minions: Option<u64>) -> Result<(), String>
     }
 }
 
-/// Waits until it is well. An error says what was not as it should be in the end. `minions` are
-/// those that have to be connected at least.
+/// Waits until the cluster is healthy. If `minions_min` is set, at least that many minions must be
+/// connected.
+///
+/// Fails with a description of the last problem if the cluster is still unhealthy after `timeout`.
 pub async fn wait(
     clients: &Clients,
-    patience: Duration,
-    minions: Option<u64>,
+    timeout: Duration,
+    minions_min: Option<u64>,
 ) -> Result<(), String> {
-    let mut last = "not checked yet".to_owned();
-    let looks = async {
-        while let Err(cause) = look(clients, minions).await {
-            last = cause;
+    let mut last_problem = "not checked yet".to_owned();
+    let poll = async {
+        while let Err(problem) = look(clients, minions_min).await {
+            last_problem = problem;
             tokio::time::sleep(LOOK_EVERY).await;
         }
     };
 
-    match tokio::time::timeout(patience, looks).await {
+    match tokio::time::timeout(timeout, poll).await {
         Ok(()) => Ok(()),
-        Err(_) => Err(last),
+        Err(_) => Err(last_problem),
     }
 }

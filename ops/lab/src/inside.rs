@@ -1,24 +1,24 @@
-//! The namespaces of one run: a mount, a network and a process namespace that go away with it,
-//! however it ends.
+//! Runs a program in its own mount, network and PID namespaces, which disappear when the run ends
+//! in any way.
 //!
 //! ```text
-//!   saltern-jepsen real ─ unshare ─▶ sh ─▶ saltern-jepsen real (again, inside) ─▶ hosts, disks, masters, minions
+//!   saltern-jepsen real ─ unshare ─▶ sh ─▶ saltern-jepsen real (again, inside)
+//!                                            └─▶ hosts, disks, masters, minions
 //! ```
 //!
-//! **Invariants.** Nothing that a run mounts, links or starts is seen outside or stays behind: the
-//! first process of the process namespace ends with the run, and the kernel ends everything else
-//! with it. That first process is a shell and not the run itself, because process 1 has to reap
-//! orphans.
+//! Nothing that a run mounts, links or starts is visible outside or left behind. The first process
+//! of the PID namespace exits with the run, and the kernel then kills all others. That first
+//! process is a shell rather than the run itself, because process 1 has to reap orphans.
 //!
-//! **It refuses** to begin where the machine does not allow it: [`Absent`] says what is missing,
-//! and a run that could not be made is no run that passed.
+//! If the machine does not allow namespaces, the run fails with an error that names what is
+//! missing. A run that could not start never counts as passed.
 
 use std::process::{Command, ExitStatus, Stdio};
 
-/// Set inside.
+/// The environment variable that marks a process as already running inside the namespaces.
 const MARK: &str = "SALTERN_REAL_NAMESPACE";
 
-/// What makes the namespaces.
+/// The arguments with which `unshare` creates the namespaces.
 const UNSHARE: [&str; 8] = [
     "--mount",
     "--net",
@@ -30,51 +30,56 @@ const UNSHARE: [&str; 8] = [
     "private",
 ];
 
-/// What this machine lacks for a run.
+/// The error for a machine that lacks a tool or privilege that a run needs. Holds the message.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct Absent(pub String);
 
-/// Runs this program again, with the same arguments, in namespaces of its own, and gives how it
-/// ended. `None` if it is in them already.
+/// Runs this program again with the same arguments in new Linux namespaces, and returns its exit
+/// status. Returns `None` if this process already runs inside them, and the caller should then do
+/// the real work.
+///
+/// Fails if namespaces, bridges or nftables are not available, usually for lack of root.
 pub fn enter() -> Result<Option<ExitStatus>, Absent> {
     if std::env::var_os(MARK).is_some() {
         return Ok(None);
     }
 
-    let absent = |error: std::io::Error| Absent(format!("unshare cannot be run: {error}"));
-    let mut trial = Command::new("unshare");
+    let spawn_error = |error: std::io::Error| Absent(format!("unshare cannot be run: {error}"));
+    let mut probe = Command::new("unshare");
 
-    // What a run does first, tried where it does no harm.
+    // Try the first steps of a run in throwaway namespaces, to fail early with a clear message.
     let script = "ip link set lo up && ip link add name trial0 type bridge && nft list ruleset";
-    trial.args(UNSHARE).args(["sh", "-c", script]).stdin(Stdio::null());
+    probe.args(UNSHARE).args(["sh", "-c", script]).stdin(Stdio::null());
 
-    let tried = with_tools(&mut trial).output().map_err(absent)?;
-    if !tried.status.success() {
-        let said = String::from_utf8_lossy(&tried.stderr);
-        let said = said.lines().next().unwrap_or("no reason was given").trim().to_owned();
+    let probe_output = with_tools(&mut probe).output().map_err(spawn_error)?;
+    if !probe_output.status.success() {
+        let reason = String::from_utf8_lossy(&probe_output.stderr);
+        let reason = reason.lines().next().unwrap_or("no reason was given").trim().to_owned();
         return Err(Absent(format!(
-            "namespaces, bridges or nftables cannot be made here ({said}); \
+            "namespaces, bridges or nftables cannot be made here ({reason}); \
              it takes root and `ops/setup --lab`"
         )));
     }
 
-    let program = std::env::current_exe().map_err(absent)?;
+    // The shell stays as process 1 to reap orphans. The `exit` stops it from using `exec`.
+    let program = std::env::current_exe().map_err(spawn_error)?;
     let mut command = Command::new("unshare");
     command
         .args(UNSHARE)
         .args(["sh", "-c", "\"$0\" \"$@\"; exit $?"])
         .arg(program)
         .args(std::env::args_os().skip(1));
-    with_tools(&mut command).env(MARK, "1").status().map(Some).map_err(absent)
+    with_tools(&mut command).env(MARK, "1").status().map(Some).map_err(spawn_error)
 }
 
-/// Programs of the administrator may be where only root's PATH looks.
+/// Appends `/usr/sbin` and `/sbin` to the `PATH` of `command`, because administration tools may
+/// only be on root's `PATH`.
 fn with_tools(command: &mut Command) -> &mut Command {
     command.env("PATH", format!("{}:/usr/sbin:/sbin", std::env::var("PATH").unwrap_or_default()))
 }
 
-/// The reasons why [`tool`] has no output.
+/// The ways in which running an administration program, such as `ip` or `nft`, can fail.
 #[derive(Debug, thiserror::Error)]
 pub enum ToolError {
     /// The program could not be started, or its pipes failed.

@@ -1,11 +1,12 @@
-//! Clusters to try things on: the demo, drills, benchmarks and the fault harness all stand on this.
+//! Local test clusters for the demo, drills, benchmarks and the fault-injection harness.
 //!
-//! [`fleet`] starts real processes on this machine, and [`relay`] puts them as far apart as regions
-//! are. [`measure`] finds gaps and percentiles, [`probe`] watches a cluster through a fault, and
-//! [`timeline`] draws a run. [`markup`] has the parts that the HTML and XML reports share. [`net`]
-//! gives each process a host of its own, within the namespaces that [`inside`] makes.
+//! [`fleet`] starts real processes on this machine, and [`relay`] adds the latency of distant
+//! regions between them. [`measure`] computes gaps and percentiles, [`probe`] observes a cluster
+//! during a fault, and [`timeline`] draws a run. [`markup`] has the parts that the HTML and XML
+//! reports share. [`net`] gives each process its own virtual host, within the Linux namespaces that
+//! [`inside`] creates.
 //!
-//! **It refuses** to link a master or a minion: it runs their programs and asks the API.
+//! This crate does not link the master or the minion. It runs their programs and uses the API.
 
 pub mod fleet;
 pub mod inside;

@@ -1,5 +1,5 @@
-//! Watches a cluster through a fault: how long no write is acknowledged, and when minions work
-//! through another master.
+//! Observes a cluster during a fault. The probes measure for how long no write is acknowledged, and
+//! when minions attach to another master.
 
 use crate::fleet::bring_up::Cluster;
 use crate::measure::longest_gap;
@@ -15,34 +15,38 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::task::JoinSet;
 
-/// Pause between two writes or looks; also the resolution of the gaps.
+/// The pause between two writes or polls, and so the resolution of the measured gaps.
 const PAUSE: Duration = Duration::from_millis(10);
 
-/// How long writes may be away. An election over regions takes five seconds.
+/// The longest wait for an acknowledged write. An election across regions takes five seconds.
 const PATIENCE: Duration = Duration::from_secs(40);
 
-/// Commits an entry that changes nothing.
+/// Commits a log entry that changes nothing, by setting `job_ttl_ms` to its default.
+///
+/// Fails if the cluster does not acknowledge the write.
 pub async fn write(client: &mut Client) -> anyhow::Result<()> {
     let value = Settings::default().job_ttl_ms;
     client.put::<_, Value>("/v1/config/job_ttl_ms", &serde_json::json!(value)).await?;
     Ok(())
 }
 
-/// A writer that goes from master to master and notes when it was answered.
+/// A background task that keeps writing to the cluster, failing over between masters, and records
+/// when each write is acknowledged.
 pub struct WriteProbe {
     over: Arc<AtomicBool>,
+    /// The monotonic time of each acknowledged write.
     acknowledged: tokio::sync::watch::Receiver<Vec<Duration>>,
     writer: tokio::task::JoinHandle<()>,
 }
 
 impl WriteProbe {
-    /// Starts to write through `client`.
+    /// Starts writing through `client` in the background.
     pub fn start(mut client: Client, clock: impl Clock) -> Self {
         let over = Arc::new(AtomicBool::new(false));
         let (sender, acknowledged) = tokio::sync::watch::channel(Vec::new());
-        let until = Arc::clone(&over);
+        let stop_flag = Arc::clone(&over);
         let writer = tokio::spawn(async move {
-            while !until.load(Ordering::Relaxed) {
+            while !stop_flag.load(Ordering::Relaxed) {
                 if write(&mut client).await.is_ok() {
                     sender.send_modify(|times: &mut Vec<Duration>| times.push(clock.monotonic()));
                 }
@@ -52,12 +56,14 @@ impl WriteProbe {
         Self { over, acknowledged, writer }
     }
 
-    /// How many writes were acknowledged.
+    /// Returns the number of writes that were acknowledged so far.
     pub fn written(&self) -> usize {
         self.acknowledged.borrow().len()
     }
 
-    /// Waits until so many writes were acknowledged.
+    /// Waits until `count` writes in total have been acknowledged.
+    ///
+    /// Fails on a timeout, or if the writing task has ended.
     pub async fn has_written(&self, count: usize) -> anyhow::Result<()> {
         let mut acknowledged = self.acknowledged.clone();
         let wait = acknowledged.wait_for(|times| times.len() >= count);
@@ -66,33 +72,36 @@ impl WriteProbe {
         seen.map(drop).context("the writer ended")
     }
 
-    /// Stops, and gives the longest time between two acknowledged writes.
+    /// Stops writing and returns the longest time between two acknowledged writes. With fewer than
+    /// two such writes, returns the probe's timeout of 40 seconds.
     pub async fn end(self) -> Duration {
         self.over.store(true, Ordering::Relaxed);
-        // It ends with the write that it is at.
+        // The task stops after its current write.
         let _ = self.writer.await;
         longest_gap(&self.acknowledged.borrow()).unwrap_or(PATIENCE)
     }
 }
 
-/// A writer that goes from survivor to survivor, and on each survivor a watcher of who is attached
-/// to it.
+/// Observes a failover through the surviving masters. One task keeps writing, and one task per
+/// survivor records when the failed master's minions attach to that survivor.
 pub struct FailoverProbe {
     over: Arc<AtomicBool>,
     writes: WriteProbe,
     moves: JoinSet<BTreeMap<MinionId, Duration>>,
 }
 
-/// What a [`FailoverProbe`] saw.
+/// The measurements of a [`FailoverProbe`].
 pub struct Seen {
-    /// Longest time between two acknowledged writes.
+    /// The longest time between two acknowledged writes.
     pub longest_gap: Duration,
-    /// When each watched minion was first seen attached to a survivor, monotonic.
+    /// The monotonic time at which each watched minion was first seen attached to a surviving
+    /// master.
     pub moves: BTreeMap<MinionId, Duration>,
 }
 
 impl FailoverProbe {
-    /// Starts to watch through `survivors` for the minions in `orphaned`.
+    /// Starts writing through the masters with the indexes `survivors`, and watching for the
+    /// minions in `orphaned` to attach to one of them.
     pub fn start(
         cluster: &Cluster,
         survivors: &[usize],
@@ -104,15 +113,17 @@ impl FailoverProbe {
         let writes = WriteProbe::start(cluster.client_of(survivors), clock.clone());
 
         for number in survivors {
-            let here = cluster.fleet.masters[*number].name.clone();
-            let struck = (0..cluster.fleet.masters.len()).find(|other| !survivors.contains(other));
-            let struck =
-                struck.map(|other| cluster.fleet.masters[other].name.clone()).unwrap_or_default();
+            let survivor = cluster.fleet.masters[*number].name.clone();
+            let failed_master =
+                (0..cluster.fleet.masters.len()).find(|other| !survivors.contains(other));
+            let failed_master = failed_master
+                .map(|other| cluster.fleet.masters[other].name.clone())
+                .unwrap_or_default();
             let client = cluster.client(*number);
             moves.spawn(see_moves(
                 client,
-                here,
-                struck,
+                survivor,
+                failed_master,
                 orphaned.clone(),
                 clock.clone(),
                 Arc::clone(&over),
@@ -122,8 +133,8 @@ impl FailoverProbe {
         Self { over, writes, moves }
     }
 
-    /// Goes on until one survivor has seen every watched minion, or the survivors together have, at
-    /// most `within`.
+    /// Waits until every watched minion has attached to a surviving master, but no longer than
+    /// `within`. Then stops the probe and returns its measurements.
     pub async fn until_all_seen(mut self, within: Duration) -> Seen {
         let mut moves = BTreeMap::new();
         let all = async {
@@ -132,15 +143,15 @@ impl FailoverProbe {
             }
         };
 
-        // The watchers end by themselves once every minion was seen somewhere; the shared flag ends
-        // the rest.
+        // Each watcher ends by itself once all minions have moved. After a timeout, `end` stops the
+        // remaining watchers.
         let _ = tokio::time::timeout(within, all).await;
         let mut seen = self.end().await;
         merge(&mut seen.moves, moves);
         seen
     }
 
-    /// Stops watching.
+    /// Stops the probe and returns its measurements.
     pub async fn end(mut self) -> Seen {
         self.over.store(true, Ordering::Relaxed);
         let longest_gap = self.writes.end().await;
@@ -152,6 +163,7 @@ impl FailoverProbe {
     }
 }
 
+/// Merges the times in `seen` into `into`, keeping the earliest time for each minion.
 fn merge(into: &mut BTreeMap<MinionId, Duration>, seen: BTreeMap<MinionId, Duration>) {
     for (minion, at) in seen {
         let earliest = into.entry(minion).or_insert(at);
@@ -159,31 +171,34 @@ fn merge(into: &mut BTreeMap<MinionId, Duration>, seen: BTreeMap<MinionId, Durat
     }
 }
 
-/// Looks who is attached to the master that is asked; gives when each orphaned minion was first
-/// seen there.
+/// Polls the master `survivor` through `client`, and returns when each of the `orphaned` minions
+/// was first seen attached to it.
+///
+/// Ends when all those minions are attached to masters other than `failed_master`, or when `stop`
+/// is set.
 async fn see_moves(
     mut client: Client,
-    here: String,
-    struck: String,
+    survivor: String,
+    failed_master: String,
     orphaned: BTreeSet<MinionId>,
     clock: impl Clock,
-    over: Arc<AtomicBool>,
+    stop: Arc<AtomicBool>,
 ) -> BTreeMap<MinionId, Duration> {
     let mut seen = BTreeMap::new();
 
-    // Minions that are connected anywhere but on the master that was struck.
+    // The orphaned minions that are connected to any master but the failed one.
     let mut elsewhere: BTreeSet<MinionId> = BTreeSet::new();
-    while !over.load(Ordering::Relaxed) && elsewhere.len() < orphaned.len() {
+    while !stop.load(Ordering::Relaxed) && elsewhere.len() < orphaned.len() {
         if let Ok(list) = client.get::<MinionList>("/v1/minions", "").await {
             let now = clock.monotonic();
             for minion in list.value.minions {
                 if minion.presence != Presence::Connected || !orphaned.contains(&minion.id) {
                     continue;
                 }
-                if minion.master.as_deref() == Some(here.as_str()) {
+                if minion.master.as_deref() == Some(survivor.as_str()) {
                     seen.entry(minion.id.clone()).or_insert(now);
                 }
-                if minion.master.as_deref() != Some(struck.as_str()) {
+                if minion.master.as_deref() != Some(failed_master.as_str()) {
                     elsewhere.insert(minion.id);
                 }
             }
@@ -195,7 +210,9 @@ async fn see_moves(
     seen
 }
 
-/// The number of the master that leads.
+/// Returns the index of the master that the first master reports as the leader.
+///
+/// Fails if the first master does not respond or knows no leader.
 pub async fn leader_of(cluster: &Cluster) -> anyhow::Result<usize> {
     let status: Answer<ClusterStatus> = cluster.client(0).get("/v1/cluster/status", "").await?;
     let leader = status.value.leader.context("the cluster has no leader")?;
@@ -207,15 +224,18 @@ pub async fn leader_of(cluster: &Cluster) -> anyhow::Result<usize> {
         .context("the leader is one of ours")
 }
 
-/// The minions that are attached to one master, as another sees it.
+/// Returns the minions that are attached to the master with index `master`, according to the master
+/// with index `queried`.
+///
+/// Fails if the queried master does not respond.
 pub async fn attached_to(
     cluster: &Cluster,
-    asked: usize,
+    queried: usize,
     master: usize,
 ) -> anyhow::Result<BTreeSet<MinionId>> {
-    let list: Answer<MinionList> = cluster.client(asked).get("/v1/minions", "").await?;
-    let wanted = cluster.fleet.masters[master].name.as_str();
-    let there =
-        list.value.minions.into_iter().filter(|minion| minion.master.as_deref() == Some(wanted));
-    Ok(there.map(|minion| minion.id).collect())
+    let list: Answer<MinionList> = cluster.client(queried).get("/v1/minions", "").await?;
+    let name = cluster.fleet.masters[master].name.as_str();
+    let attached =
+        list.value.minions.into_iter().filter(|minion| minion.master.as_deref() == Some(name));
+    Ok(attached.map(|minion| minion.id).collect())
 }

@@ -1,11 +1,12 @@
 //! Holds calls back, so that all minions of a worker receive a job before they run it.
 //!
-//! On machines of their own all minions hear of a job at the same moment. Here they share a few
-//! threads: the first ones would have run it and returned it, and each return would delay its
-//! delivery to the last ones. So the calls of a burst wait until it is over.
+//! Real minions all receive a job at the same moment. In a swarm they share a few threads, so the
+//! first minions would run the job and send their returns while the job is still being delivered,
+//! and each return would delay the delivery to the rest. The calls of such a burst therefore wait
+//! until the burst is over.
 //!
-//! **Invariants.** The first call after a pause waits for nothing, nor does a minion that is called
-//! again: jobs that follow each other are no burst. No call waits longer than [`PATIENCE`].
+//! **Invariants.** The first call after a pause does not wait. Neither does a second call to the
+//! same minion, because consecutive jobs are not a burst. No call waits longer than [`HOLD_MAX`].
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -13,62 +14,68 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::sync::oneshot;
 use tokio_util::task::TaskTracker;
 
-/// How long nothing has to come before a burst is over.
+/// The time without a new call after which a burst is over.
 const QUIET: Duration = Duration::from_millis(20);
 
-/// How long a call waits at most.
+/// The longest time for which a call is held back.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// A call that waits: whose it is, and how to let it go.
+/// A waiting call: the number of its minion, and the channel that releases the call.
 type Caller = (usize, oneshot::Sender<()>);
 
-/// Lets the calls of one worker begin.
+/// The scheduler that holds back the calls of one worker's minions until all of them have received
+/// the job.
 pub struct CallScheduler(UnboundedSender<Caller>);
 
 impl CallScheduler {
-    /// Its loop is one of `tasks`, and ends with it.
+    /// Creates a scheduler and spawns its loop on `tasks`. The loop ends when the scheduler is
+    /// dropped.
     pub fn new(tasks: &TaskTracker) -> Self {
         let (sender, waiting) = unbounded_channel();
         tasks.spawn(release_calls(waiting));
         Self(sender)
     }
 
-    /// Waits for the turn of a call that came to `minion` now.
+    /// Registers a call that `minion` has just received. The returned future completes when the
+    /// call may start.
     pub fn wait(&self, minion: usize) -> impl Future<Output = ()> + Send + 'static {
-        let (go, told) = oneshot::channel();
+        let (release, released) = oneshot::channel();
         // If the loop has ended, the worker is stopping and no call waits.
-        let _ = self.0.send((minion, go));
+        let _ = self.0.send((minion, release));
         async move {
-            let _ = told.await;
+            let _ = released.await;
         }
     }
 }
 
+/// Releases the first call of each burst at once, and the remaining calls together when the burst
+/// is over.
 async fn release_calls(mut calls: UnboundedReceiver<Caller>) {
     let mut called = HashSet::new();
     let mut ready = Vec::new();
-    while let Some((minion, go)) = calls.recv().await {
-        // A call that was given up waits no more.
-        let _ = go.send(());
+    while let Some((minion, release)) = calls.recv().await {
+        // Sending fails if the call was cancelled, which is fine.
+        let _ = release.send(());
         called.insert(minion);
 
         // After the timeout the calls collected so far are released too.
         let _ = tokio::time::timeout(PATIENCE, gather(&mut calls, &mut called, &mut ready)).await;
-        for go in ready.drain(..) {
-            let _ = go.send(());
+        for release in ready.drain(..) {
+            let _ = release.send(());
         }
         called.clear();
     }
 }
 
-/// Collects calls until none comes for [`QUIET`], or a minion is called a second time.
+/// Collects calls into `ready` until none arrives for [`QUIET_PERIOD`], or until a minion in
+/// `called` is called a second time.
 async fn gather(
     calls: &mut UnboundedReceiver<Caller>,
     called: &mut HashSet<usize>,
     ready: &mut Vec<oneshot::Sender<()>>,
 ) {
-    while let Ok(Some((minion, go))) = tokio::time::timeout(QUIET, calls.recv()).await {
-        ready.push(go);
+    while let Ok(Some((minion, release))) = tokio::time::timeout(QUIET, calls.recv()).await {
+        ready.push(release);
         if !called.insert(minion) {
             return;
         }
@@ -93,8 +100,8 @@ mod tests {
         let third = tokio::spawn(call_scheduler.wait(3));
         tokio::time::sleep(QUIET * 3 / 4).await;
         assert!(!second.is_finished(), "one more came meanwhile");
-        for turn in [second, third] {
-            turn.await.expect("it does not panic");
+        for call in [second, third] {
+            call.await.expect("it does not panic");
         }
 
         assert_eq!(clock.monotonic(), QUIET * 3 / 2);

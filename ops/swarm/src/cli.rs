@@ -1,4 +1,5 @@
-//! `saltern-swarm`: many minions in a few processes.
+//! The command line of `saltern-swarm`. The same program runs as the supervisor or, with the hidden
+//! flag `--worker`, as one of its workers.
 
 use crate::{Plan, supervisor, worker, workers_needed};
 use anyhow::{Context, ensure};
@@ -12,19 +13,21 @@ use std::process::ExitCode;
 use std::time::Duration;
 use tracing_subscriber::EnvFilter;
 
-/// sysexits.h: a fault of the program itself.
+/// The exit code for an internal error (`EX_SOFTWARE` in sysexits.h).
 const EXIT_SOFTWARE: u8 = 70;
 
-/// sysexits.h: something is configured wrong.
+/// The exit code for a configuration error (`EX_CONFIG` in sysexits.h).
 const EXIT_CONFIG: u8 = 78;
 
-/// Threads of a worker that run its minions.
+/// The number of threads on which a worker runs its minions.
 const WORKER_THREADS: usize = 2;
 
-/// Threads of a worker that wait for its disk: so many minions are in one sync.
+/// The maximum number of threads in a worker that wait for the disk. This is also the number of
+/// minions that can share one sync.
 const WORKER_BLOCKING_THREADS_MAX: usize = 48;
 
-/// A thread's stack, in bytes: functions of a swarm are small.
+/// The stack size of a worker's threads, in bytes. The functions that a swarm runs need little
+/// stack.
 const STACK_BYTES: usize = 1024 * 1024;
 
 const AFTER_HELP: &str = "\
@@ -42,40 +45,39 @@ HOW-MANY is a number, a share such as 30%, or all. SIGTERM ends everything.
 Example:
   saltern-swarm --count 1000 --master 10.0.0.1,10.0.0.2 --ca-fingerprint SHA256 --data-dir /var/tmp/swarm";
 
-/// Runs many minions on this machine, to see what masters bear.
+/// Runs many minions on this machine, to test how much load the masters can handle.
 #[derive(Debug, Clone, Parser)]
 #[command(name = "saltern-swarm", version, after_help = AFTER_HELP)]
 struct SwarmArgs {
-    /// How many minions
+    /// Number of minions
     #[arg(long)]
     count: usize,
-    /// Processes that run them [default: as many as the limit of open files asks for]
+    /// Number of worker processes [default: as many as the open-file limit requires]
     #[arg(long)]
     workers: Option<usize>,
-    /// Where their keys, journals and outboxes are kept
+    /// Directory for the minions' keys, journals and outboxes
     #[arg(long, value_name = "DIR")]
     data_dir: PathBuf,
-    /// How their ids begin
+    /// Prefix of the minion ids
     #[arg(long, default_value = "web")]
     prefix: String,
-    /// How many are started a second
+    /// Number of minions to start per second
     #[arg(long, default_value_t = 500)]
     per_second: usize,
-    /// Seconds between two lines of figures
+    /// Seconds between two lines of statistics ("figures")
     #[arg(long, default_value_t = 1.0)]
     every: f64,
-    /// Tells of each minion that begins or ceases to work
+    /// Print an event whenever a minion starts or stops working
     #[arg(long)]
     events: bool,
-    /// Run state.*, cp.* and pillar.*, each minion with DIR/ID as its /. Commands and packages act
-    /// on this machine
+    /// Run state.*, cp.* and pillar.*, with DIR/ID as each minion's root directory. Commands and
+    /// package operations affect this machine
     #[arg(long, value_name = "DIR")]
     roots: Option<PathBuf>,
-    /// A unix socket for orders
+    /// Unix socket on which to accept orders
     #[arg(long)]
     control: Option<PathBuf>,
-    /// A minion's configuration file, whose settings all of them have; without one there are only
-    /// these flags
+    /// Minion configuration file that applies to all minions. Without it, only these flags are used
     #[arg(short, long)]
     config: Option<PathBuf>,
     /// Masters, comma separated, HOST or HOST:PORT
@@ -84,15 +86,17 @@ struct SwarmArgs {
     /// SHA-256 of the cluster CA's key
     #[arg(long)]
     ca_fingerprint: Option<String>,
-    /// error, warn, info, debug or trace, or a filter of tracing: of all minions together
+    /// Log level for all minions: error, warn, info, debug, trace, or a `tracing` filter
     #[arg(short, long, default_value = "error")]
     log_level: String,
-    /// The number of the worker that this process is. The swarm starts them; people do not.
+    /// Run as the worker with this number. Only the supervisor passes this flag.
     #[arg(long, hide = true)]
     worker: Option<usize>,
 }
 
 impl SwarmArgs {
+    /// Builds and validates the swarm's settings from the flags and the configuration file. Also
+    /// raises this process's limit of file descriptors.
     fn plan(&self) -> anyhow::Result<Plan> {
         let keys = MinionKeys {
             id: Some(self.prefix.clone()),
@@ -133,17 +137,18 @@ impl SwarmArgs {
     }
 }
 
-/// A worker of which one minion's loop has panicked would count a minion that is none: it ends, and
-/// the swarm with it.
+/// Installs a panic hook that exits the worker process, which also ends the swarm. Otherwise the
+/// worker would keep counting a minion whose loop has panicked.
 fn die_of_panics() {
-    let say = std::panic::take_hook();
+    let default_hook = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
-        say(panic);
+        default_hook(panic);
         std::process::exit(i32::from(EXIT_SOFTWARE));
     }));
 }
 
-/// The whole program.
+/// Runs `saltern-swarm` and returns its exit code: 0 on success, 78 for invalid settings and 70 for
+/// any other error.
 pub fn main() -> ExitCode {
     let arguments = SwarmArgs::parse();
     let plan = arguments.plan();
@@ -153,7 +158,7 @@ pub fn main() -> ExitCode {
     ExitCode::from(code)
 }
 
-/// Runs the swarm, or one worker of it.
+/// Sets up logging, then runs one worker if `--worker` is given, or else the supervisor.
 fn run(plan: Plan, arguments: SwarmArgs) -> anyhow::Result<()> {
     let level = &arguments.log_level;
     let filter = EnvFilter::try_new(level)
@@ -179,16 +184,17 @@ fn run(plan: Plan, arguments: SwarmArgs) -> anyhow::Result<()> {
             result??;
         }
         None => {
+            // The supervisor starts each worker as this same program with the same arguments.
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-            let words: Vec<_> = std::env::args_os().skip(1).collect();
+            let worker_args: Vec<_> = std::env::args_os().skip(1).collect();
             let result = runtime.block_on(supervisor::run(
                 plan,
                 "/proc/self/exe".as_ref(),
-                &words,
+                &worker_args,
                 arguments.control,
             ));
 
-            // Standard input may never end.
+            // Do not wait for the thread that reads standard input, which may never be closed.
             runtime.shutdown_background();
             result?;
         }

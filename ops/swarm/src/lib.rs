@@ -1,30 +1,34 @@
-//! A swarm: as many minions as a fleet has, in a few processes on one machine, to size masters by
-//! and to break them with.
+//! Runs a fleet's worth of minions in a few processes on one machine. Such a swarm is used to size
+//! masters and to stress them.
 //!
 //! ```text
-//!   saltern-swarm                  orders (stdin, --control) ──▶ supervisor ──▶ figures, events, answers (stdout)
-//!        │ one process a worker                                        │ lines of JSON
-//!        ▼                                                             ▼
-//!   worker: status table · members (agents, started, stopped, frozen, cut) · one transport · one pool
-//!                                      │
-//!                                      ▼  each its own key, id, sessions, subscription, ledger
-//!                                    Agent (saltern_minion::agent), the one that production runs
+//!   orders (stdin, --control) ──▶ supervisor ──▶ statistics, events, replies (JSON on stdout)
+//!                                     │ one process per worker
+//!                                     ▼
+//!   worker: status table · minions (started, stopped, frozen, cut) · one transport · one pool
+//!                                     │ each minion has its own key, id, sessions, subscription
+//!                                     ▼ and journal
+//!   Agent (saltern_minion::agent), the same code that runs in production
 //! ```
 //!
-//! Everything is real but four things: functions run inside the worker and are harmless ([`work`]);
-//! the small files of a worker's minions stand in one log that is synced for all who wait at one
-//! time ([`pool`]), as one disk does for one host; and because in a real fleet they have processors
-//! of their own, a signature that one minion of a worker has found genuine is not checked again by
-//! its neighbours ([`saltern_wire::testing::memo`]), and none begins with a call while others still
-//! hear of it ([`call_scheduler`]).
+//! The minions differ from real ones in four ways:
 //!
-//! **Invariants.** A minion of a swarm keeps key, journal and outbox over restarts of the swarm; a
-//! second swarm in the same directory is refused. A worker that ends by itself ends the swarm with
-//! an error: figures never describe half of it.
+//! - Functions run inside the worker and are harmless ([`executor`]).
+//! - The small files of a worker's minions are stored in one log, and one sync serves all waiting
+//!   writers, like the disk of a single host ([`pool`]).
+//! - A signature that one minion has verified is not verified again by the other minions of the
+//!   worker ([`saltern_wire::testing::memo`]).
+//! - No minion starts a call while others are still receiving the job ([`call_scheduler`]).
 //!
-//! **Caveats.** All minions come from one address, so masters have to allow one address that many
-//! connections (`connections_per_address_max`). Workers take processor time from masters on the
-//! same machine: figures of both together are a lower bound of what masters do alone.
+//! The last two make up for the fact that real minions have processors of their own.
+//!
+//! **Invariants.** A minion keeps its key, journal and outbox across restarts of the swarm. A
+//! second swarm in the same directory is refused. If a worker exits by itself, the whole swarm
+//! exits with an error, so statistics never cover only part of the swarm.
+//!
+//! **Caveats.** All minions connect from one address, so the masters must allow that many
+//! connections from it (`connections_per_address_max`). Workers take processor time from masters on
+//! the same machine, so results measured that way are a lower bound of what masters can do.
 
 pub mod call_scheduler;
 pub mod cli;
@@ -44,47 +48,49 @@ use std::ops::Range;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// Most minions of one swarm: more has not been tried, and one address has no more ports for one
-/// master.
+/// The maximum number of minions in one swarm. More have not been tested, and one address has no
+/// more source ports for connections to one master.
 pub const MINIONS_MAX: usize = 20_000;
 
-/// Most workers. Each has a few threads; more processes than this only wait for each other.
+/// The maximum number of worker processes. Each has a few threads, so more processes would only
+/// wait for each other.
 pub const WORKERS_MAX: usize = 64;
 
-/// File descriptors of one minion: a session and a subscription with its master and the same with
-/// the next one while it moves or has a second one that waits.
+/// The number of file descriptors that one minion needs. Two are for the session and the
+/// subscription with its master. Two more are for a second master, during a move or as a standby.
 pub const DESCRIPTORS_PER_MINION: u64 = 4;
 
-/// File descriptors of a worker besides its minions'.
+/// The number of file descriptors that a worker needs in addition to those of its minions.
 pub const DESCRIPTORS_RESERVED: u64 = 200;
 
-/// What a swarm is to be.
+/// The settings of a swarm.
 #[derive(Debug, Clone)]
 pub struct Plan {
-    /// Minions.
+    /// The total number of minions.
     pub count: usize,
-    /// Processes that run them.
+    /// The number of worker processes that run the minions.
     pub workers: usize,
-    /// Where their files are kept, one directory a worker.
+    /// The directory for the minions' files. Each worker has a subdirectory.
     pub dir: PathBuf,
-    /// How their ids begin; a number follows, from 1.
+    /// The prefix of the minion ids. A number follows it, starting at 1.
     pub prefix: String,
-    /// How many are started a second.
+    /// The number of minions that are started per second.
     pub per_second: usize,
-    /// How often figures are told.
+    /// The interval between two reports of statistics.
     pub every: Duration,
-    /// Whether each minion's changes are told.
+    /// Whether to report each status change of each minion.
     pub events: bool,
-    /// Where each minion has a root directory under its id, if they run states.
+    /// The directory in which each minion has its own root directory, named after its id. `None` if
+    /// the minions do not run states.
     pub roots: Option<PathBuf>,
-    /// What all of them are configured with. Id and data directory are each one's own.
+    /// The configuration that all minions share. Only the id and the data directory differ.
     pub config: Config,
 }
 
-/// Why a swarm does not start. One line each, with the remedy.
+/// The reason why a swarm's settings are invalid. Each message is one line and includes the remedy.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PlanError {
-    /// That many cannot be.
+    /// The number of minions is out of range.
     #[error(
         "--count {0}: a swarm has 1 to {MINIONS_MAX} minions; \
          start a second one with a directory and a prefix of its own"
@@ -93,39 +99,43 @@ pub enum PlanError {
     /// The number of workers is out of range.
     #[error("--workers {0}: give 1 to {WORKERS_MAX}")]
     Workers(usize),
-    /// The processes may not open that many files.
+    /// A worker would need more file descriptors than a process may have.
     #[error(
         "{count} minions in {workers} workers need {needed} file descriptors each, \
          and a process may have {limit}: give --workers {enough}, \
          or raise the limit (`ulimit -Hn`, LimitNOFILE=) to {needed}"
     )]
     Descriptors {
-        /// Minions.
+        /// The total number of minions.
         count: usize,
-        /// Processes.
+        /// The number of workers.
         workers: usize,
-        /// What each needs.
+        /// The number of descriptors that each worker needs.
         needed: u64,
-        /// What each may have.
+        /// The number of descriptors that a process may have.
         limit: u64,
-        /// Processes that would do.
+        /// The number of workers that would be enough.
         enough: usize,
     },
 }
 
-/// The file descriptors that a worker with so many minions needs.
+/// Returns the number of file descriptors that a worker needs for `minions` minions.
 fn descriptors(minions: usize) -> u64 {
     minions as u64 * DESCRIPTORS_PER_MINION + DESCRIPTORS_RESERVED
 }
 
-/// The fewest workers for `count` minions if a process may have `limit` descriptors.
+/// Returns the smallest number of workers that can run `count` minions if each process may have
+/// `limit` file descriptors.
 pub fn workers_needed(count: usize, limit: u64) -> usize {
-    let each = limit.saturating_sub(DESCRIPTORS_RESERVED) / DESCRIPTORS_PER_MINION;
-    count.div_ceil(cast::saturating::<usize>(each).max(1)).max(1)
+    let minions_per_worker = limit.saturating_sub(DESCRIPTORS_RESERVED) / DESCRIPTORS_PER_MINION;
+    count.div_ceil(cast::saturating::<usize>(minions_per_worker).max(1)).max(1)
 }
 
 impl Plan {
-    /// Refuses what cannot be, where a process may have `limit` file descriptors.
+    /// Validates the settings, given that a process may have `limit` file descriptors.
+    ///
+    /// Fails if the number of minions or workers is out of range, or if a worker would need more
+    /// than `limit` descriptors.
     pub fn check(&self, limit: u64) -> Result<(), PlanError> {
         let count = self.count;
         let workers = self.workers;
@@ -145,13 +155,14 @@ impl Plan {
         Ok(())
     }
 
-    /// The numbers, from 1, of the minions of worker `number`.
+    /// Returns the numbers of the minions that worker `number` runs. Workers are numbered from 0,
+    /// and minions from 1.
     pub fn minions_of(&self, number: usize) -> Range<usize> {
-        let until = |worker: usize| 1 + self.count * worker / self.workers.max(1);
-        until(number)..until(number + 1)
+        let first_minion = |worker: usize| 1 + self.count * worker / self.workers.max(1);
+        first_minion(number)..first_minion(number + 1)
     }
 
-    /// The directory of worker `number`.
+    /// Returns the data directory of worker `number` (counted from 0).
     pub fn dir_of(&self, number: usize) -> PathBuf {
         self.dir.join(format!("worker-{}", number + 1))
     }

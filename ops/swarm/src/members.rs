@@ -1,4 +1,4 @@
-//! The minions of one worker: their agents, started, stopped, frozen and cut.
+//! Starts, stops, freezes and disconnects the minions of one worker.
 
 use crate::Plan;
 use crate::call_scheduler::CallScheduler;
@@ -19,31 +19,32 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio_util::task::TaskTracker;
 
-/// Pause between two lots of minions that are started.
+/// The pause between two batches of minions that are being started.
 const LOT: Duration = Duration::from_millis(50);
 
-/// What the minions of a worker share.
+/// The resources that all minions of one worker share.
 pub struct Shared {
-    /// The edges; the disk is the pool.
+    /// The I/O interfaces. The disk is the worker's pool, which stores all files in one log.
     pub io: Io,
-    /// What all are configured with.
+    /// The configuration of all minions.
     pub config: Config,
-    /// Facts of the host, the same for all.
+    /// The host's grains, which are the same for all minions.
     pub facts: Map,
-    /// Who works.
+    /// The connection status of each minion.
     pub status_table: Arc<StatusTable>,
-    /// What was done.
+    /// The counters of the calls that the minions have run.
     pub tally: Arc<Tally>,
-    /// Sessions that were dialled.
+    /// The counters and the concurrency limit of connection attempts.
     pub dials: Arc<Dials>,
-    /// When calls begin.
+    /// The scheduler that decides when calls may start.
     pub call_scheduler: Arc<CallScheduler>,
+    /// The background tasks: the scheduler's loop, and one status watcher per minion.
     followers: TaskTracker,
     roots: Option<std::path::PathBuf>,
 }
 
 impl Shared {
-    /// What the minions of a worker of `plan` share.
+    /// Creates the shared resources for one worker of the swarm that `plan` describes.
     pub fn new(plan: &Plan, io: Io, status_table: Arc<StatusTable>) -> Self {
         let facts = json!({
             "os": "Swarm",
@@ -57,8 +58,8 @@ impl Shared {
         let tally = Arc::default();
 
         let dials = Arc::default();
-        let followers = TaskTracker::new();
-        let call_scheduler = Arc::new(CallScheduler::new(&followers));
+        let tasks = TaskTracker::new();
+        let call_scheduler = Arc::new(CallScheduler::new(&tasks));
         Self {
             io,
             config: plan.config.clone(),
@@ -67,60 +68,66 @@ impl Shared {
             tally,
             dials,
             call_scheduler,
-            followers,
+            followers: tasks,
             roots: plan.roots.clone(),
         }
     }
 }
 
-/// One minion.
+/// One minion of a worker.
 struct Member {
     id: MinionId,
     hold: watch::Sender<Held>,
+    /// The running agent, or `None` while the minion is stopped.
     agent: Option<AgentHandle>,
 }
 
-/// The minions, by their number in the worker.
+/// The minions of one worker, indexed by their number within the worker.
 pub struct Members {
     shared: Arc<Shared>,
     members: Vec<Member>,
 }
 
 impl Members {
-    /// Minions with these ids, all of them away.
+    /// Creates one stopped minion for each of `ids`.
     pub fn new(shared: Shared, ids: Vec<MinionId>) -> Self {
         let member = |id| Member { id, hold: watch::Sender::new(Held::default()), agent: None };
         Self { shared: Arc::new(shared), members: ids.into_iter().map(member).collect() }
     }
 
-    fn numbers(&self, count: usize, wanted: impl Fn(&Member) -> bool) -> Vec<usize> {
-        let found = self.members.iter().enumerate().filter(|(_, member)| wanted(member));
+    /// Returns the numbers of the first `count` minions that satisfy `predicate`.
+    fn numbers(&self, count: usize, predicate: impl Fn(&Member) -> bool) -> Vec<usize> {
+        let found = self.members.iter().enumerate().filter(|(_, member)| predicate(member));
         found.map(|(number, _)| number).take(count).collect()
     }
 
-    /// Starts those that are away, `per_second` of them, and tells how many. Fails with the first
-    /// that does not start.
+    /// Starts all stopped minions, at a rate of `per_second`, and returns how many were started.
+    ///
+    /// Fails with the error of the first minion that does not start.
     pub async fn start(&mut self, per_second: usize) -> Result<usize, StartError> {
-        let away = self.numbers(usize::MAX, |member| member.agent.is_none());
-        let lot = (per_second / 20).max(1);
-        for (place, numbers) in away.chunks(lot).enumerate() {
-            if place > 0 && per_second < away.len() {
+        let stopped = self.numbers(usize::MAX, |member| member.agent.is_none());
+
+        // There are 20 batches per second. No pause is needed if all fit into one second.
+        let batch_size = (per_second / 20).max(1);
+        for (batch, numbers) in stopped.chunks(batch_size).enumerate() {
+            if batch > 0 && per_second < stopped.len() {
                 tokio::time::sleep(LOT).await;
             }
 
+            // Start the minions of this batch in parallel.
             let mut starting = JoinSet::new();
             for number in numbers {
                 let shared = self.shared.clone();
                 let number = *number;
                 let member = &self.members[number];
                 let id = member.id.clone();
-                let held = member.hold.subscribe();
+                let faults = member.hold.subscribe();
                 self.shared.status_table.tell_away(number, false);
-                starting.spawn(async move { (number, start(&shared, number, id, held)) });
+                starting.spawn(async move { (number, start(&shared, number, id, faults)) });
             }
 
             while let Some(started) = starting.join_next().await {
-                // A panic in there ends the worker as any other.
+                // A panic in the task exits the worker through the panic hook.
                 let Ok((number, started)) = started else { continue };
                 match started {
                     Ok(agent) => self.members[number].agent = Some(agent),
@@ -132,10 +139,10 @@ impl Members {
             }
         }
 
-        Ok(away.len())
+        Ok(stopped.len())
     }
 
-    /// Ends the sessions of the first `count` that run.
+    /// Stops the first `count` running minions, and returns how many were stopped.
     pub async fn stop(&mut self, count: usize) -> usize {
         let numbers = self.numbers(count, |member| member.agent.is_some());
         let mut stopping = JoinSet::new();
@@ -150,14 +157,17 @@ impl Members {
         numbers.len()
     }
 
-    /// Ends the sessions of the first `count` that run and starts them again at once.
+    /// Stops the first `count` running minions, then starts all stopped minions at once. Returns
+    /// how many were stopped.
+    ///
+    /// Fails if a minion does not start.
     pub async fn restart(&mut self, count: usize) -> Result<usize, StartError> {
         let stopped = self.stop(count).await;
         self.start(usize::MAX).await?;
         Ok(stopped)
     }
 
-    /// Cuts the connections of the first `count` that run.
+    /// Cuts the connections of the first `count` running minions, and returns how many were cut.
     pub fn cut(&self, count: usize) -> usize {
         let numbers = self.numbers(count, |member| member.agent.is_some());
         for number in &numbers {
@@ -166,7 +176,8 @@ impl Members {
         numbers.len()
     }
 
-    /// Stands the first `count` still that run and do not stand still yet.
+    /// Freezes the first `count` running minions that are not frozen yet, and returns how many were
+    /// frozen.
     pub fn freeze(&self, count: usize) -> usize {
         let numbers =
             self.numbers(count, |member| member.agent.is_some() && !member.hold.borrow().frozen);
@@ -177,7 +188,7 @@ impl Members {
         numbers.len()
     }
 
-    /// Lets all go on that stand still.
+    /// Resumes all frozen minions, and returns how many there were.
     pub fn thaw(&self) -> usize {
         let numbers = self.numbers(usize::MAX, |member| member.hold.borrow().frozen);
         numbers.iter().for_each(|number| self.thaw_one(*number));
@@ -190,14 +201,15 @@ impl Members {
     }
 }
 
-/// Starts one agent, and a task that follows its status.
+/// Starts the agent of one minion, and a task that copies its status to the status table.
 fn start(
     shared: &Arc<Shared>,
     number: usize,
     id: MinionId,
-    held: watch::Receiver<Held>,
+    faults: watch::Receiver<Held>,
 ) -> Result<AgentHandle, StartError> {
-    // How long connecting itself may take is for the transport to say.
+    // The dial timeout has to cover the wait for a permit to connect. The transport limits the
+    // handshake itself.
     let config = Config {
         data_dir: id.as_str().into(),
         id,
@@ -205,22 +217,27 @@ fn start(
         ..shared.config.clone()
     };
 
+    // Build the executor. To run states it needs the agent's relay to the master, which is sent to
+    // it once the agent has started.
     let disk: Arc<dyn Disk> = shared.io.disk.clone();
     let outbox = Directory::at(disk.clone(), &config.data_dir).outbox();
     let tally = shared.tally.clone();
     let call_scheduler = shared.call_scheduler.clone();
-    let (started, relay) = watch::channel(None);
+    let (relay_sender, relay) = watch::channel(None);
     let rooted =
         shared.roots.as_ref().map(|roots| Rooted { root: roots.join(config.id.as_str()), relay });
     let executor =
         Harmless::new(disk, outbox, shared.facts.clone(), tally, call_scheduler, number, rooted);
+
+    // Start the agent so that the swarm can cut its links and freeze it.
     let transport =
-        CutTransport::new(shared.io.transport.clone(), held.clone(), shared.dials.clone());
+        CutTransport::new(shared.io.transport.clone(), faults.clone(), shared.dials.clone());
     let io = Io { transport: Arc::new(transport), ..shared.io.clone() };
     let agent = Agent::start_inside(config, io, Arc::new(executor), |agent| {
-        polled_while_free(agent, held).boxed()
+        polled_while_free(agent, faults).boxed()
     })?;
-    started.send_replace(Some(agent.relay()));
+
+    relay_sender.send_replace(Some(agent.relay()));
     shared.followers.spawn(follow(shared.status_table.clone(), number, agent.watch()));
     Ok(agent)
 }

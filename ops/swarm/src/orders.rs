@@ -1,43 +1,45 @@
-//! What a swarm is told while it runs: one order a line.
+//! The orders that control a running swarm, one per line.
 //!
 //! ```text
-//!   stop [HOW-MANY]      ends the sessions of so many minions, which stay away
-//!   start                starts those that are away, all at once
-//!   restart [HOW-MANY]   ends and starts them again: new sessions, the same keys and journals
-//!   cut [HOW-MANY]       cuts their connections; they come back by themselves
-//!   freeze [HOW-MANY]    they stand still: connections stay open, nothing is read or said
-//!   thaw                 those go on
-//!   mark NAME            how many minions ran `test.echo mark:NAME`, and when the first and the last did
-//!   job JID              how many minions began it, when the first and the last did, and how many ran it at one time at most
-//!   figures              the figures of now
-//!   quit                 stops everything
+//!   stop [HOW-MANY]      stops minions, which stay offline
+//!   start                starts all stopped minions at once
+//!   restart [HOW-MANY]   restarts minions: new sessions, the same keys and journals
+//!   cut [HOW-MANY]       cuts the connections of minions, which reconnect by themselves
+//!   freeze [HOW-MANY]    freezes minions: connections stay open, but nothing is read or sent
+//!   thaw                 resumes all frozen minions
+//!   mark NAME            reports how many minions ran `test.echo mark:NAME`, and when the first
+//!                        and the last did
+//!   job JID              reports how many minions started the job, when the first and the last
+//!                        did, and the most that ran it at the same time
+//!   figures              reports the current statistics
+//!   quit                 stops the swarm
 //! ```
 //!
-//! HOW-MANY is a number, a share such as `30%`, or `all`, which is meant where it is left out.
+//! HOW-MANY is a number, a percentage such as `30%`, or `all` (the default).
 
 use saltern_wire::JobId;
 use std::fmt;
 
-/// The most letters of a mark.
+/// The maximum length of the name in a `mark NAME` order, in bytes.
 pub const MARK_LETTERS_MAX: usize = 64;
 
-/// How many minions.
+/// The number of minions to which an order applies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum HowMany {
-    /// Every one.
+    /// All minions.
     All,
-    /// So many.
+    /// An absolute number of minions.
     Count(usize),
-    /// So many of a hundred.
+    /// A percentage of the minions.
     Percent(usize),
 }
 
 impl HowMany {
-    /// The number that it means of `count`.
+    /// Returns the number of minions that this selects out of `count`, rounded down.
     pub fn of(self, count: usize) -> usize {
         match self {
             Self::All => count,
-            Self::Count(wanted) => wanted.min(count),
+            Self::Count(requested) => requested.min(count),
             Self::Percent(percent) => count * percent.min(100) / 100,
         }
     }
@@ -53,32 +55,32 @@ impl fmt::Display for HowMany {
     }
 }
 
-/// One order.
+/// A command to a running swarm.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Order {
-    /// Sessions end, and their minions stay away.
+    /// Stops minions, which stay offline.
     Stop(HowMany),
-    /// Stopped minions start again.
+    /// Starts all stopped minions.
     Start,
-    /// Away and back.
+    /// Stops minions and starts them again.
     Restart(HowMany),
-    /// Connections end by a fault.
+    /// Closes the connections of minions, like a network fault.
     Cut(HowMany),
-    /// Stand still.
+    /// Freezes minions, like a stopped process.
     Freeze(HowMany),
-    /// Go on.
+    /// Resumes all frozen minions.
     Thaw,
-    /// Who ran a marked call.
+    /// Reports how many minions ran `test.echo mark:NAME` with this name, and when.
     Mark(String),
-    /// Who ran a journalled job.
+    /// Reports how many minions ran this journalled job, and when.
     Job(JobId),
-    /// Figures of now.
+    /// Reports the current statistics.
     Figures,
-    /// The end.
+    /// Stops the swarm.
     Quit,
 }
 
-/// Why a line is no order.
+/// The reason why a line is not a valid order.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum OrderError {
     /// There is no such order.
@@ -86,40 +88,43 @@ pub enum OrderError {
         "{0:?} is no order: stop, start, restart, cut, freeze, thaw, mark, job, figures or quit"
     )]
     Unknown(String),
-    /// That is not how many.
+    /// The argument is not a number, a percentage or `all`.
     #[error("{0:?} is not how many: give a number, a share such as 30%, or all")]
     HowMany(String),
-    /// A mark has a name.
+    /// The name of a mark is missing or too long.
     #[error("a mark has a name of 1 to {MARK_LETTERS_MAX} letters")]
     Mark,
-    /// That is no job.
+    /// The argument is not a job id.
     #[error("{0:?} is no jid: it has 20 digits")]
     Job(String),
-    /// There is more on the line than the order takes.
+    /// The line has more arguments than the order takes.
     #[error("{0:?} is more than this order takes")]
     More(String),
 }
 
 impl Order {
-    /// Reads a line.
+    /// Parses one line as an order.
+    ///
+    /// Fails if the order is unknown, or if an argument is missing, invalid or superfluous.
     pub fn parse(line: &str) -> Result<Self, OrderError> {
         let mut words = line.split_whitespace();
         let name = words.next().unwrap_or_default();
         let argument = words.next();
-        if let Some(more) = words.next() {
-            return Err(OrderError::More(more.into()));
+        if let Some(extra) = words.next() {
+            return Err(OrderError::More(extra.into()));
         }
 
-        let none = |order| argument.map_or(Ok(order), |more| Err(OrderError::More(more.into())));
+        let without_argument =
+            |order| argument.map_or(Ok(order), |extra| Err(OrderError::More(extra.into())));
         match name {
             "stop" => how_many(argument).map(Self::Stop),
-            "start" => none(Self::Start),
+            "start" => without_argument(Self::Start),
             "restart" => how_many(argument).map(Self::Restart),
             "cut" => how_many(argument).map(Self::Cut),
             "freeze" => how_many(argument).map(Self::Freeze),
-            "thaw" => none(Self::Thaw),
-            "figures" => none(Self::Figures),
-            "quit" => none(Self::Quit),
+            "thaw" => without_argument(Self::Thaw),
+            "figures" => without_argument(Self::Figures),
+            "quit" => without_argument(Self::Quit),
             "mark" => {
                 let name = argument.filter(|name| name.len() <= MARK_LETTERS_MAX);
                 name.map(|name| Self::Mark(name.into())).ok_or(OrderError::Mark)
@@ -132,12 +137,14 @@ impl Order {
         }
     }
 
-    /// The part of worker `number` of `workers`, which share `minions` evenly.
+    /// Returns the part of this order that worker `number` (counted from 0) carries out. The swarm
+    /// has `minions` minions, spread evenly over `workers` workers. Orders without a count are
+    /// unchanged.
     pub fn share(&self, number: usize, workers: usize, minions: usize) -> Self {
         let part = |how_many: &HowMany| {
             let count = how_many.of(minions);
-            let until = |worker: usize| count * worker / workers.max(1);
-            HowMany::Count(until(number + 1) - until(number))
+            let count_before = |worker: usize| count * worker / workers.max(1);
+            HowMany::Count(count_before(number + 1) - count_before(number))
         };
 
         match self {
@@ -172,17 +179,18 @@ impl fmt::Display for Order {
     }
 }
 
+/// Parses the HOW-MANY argument of an order. A missing argument means `all`.
 fn how_many(text: Option<&str>) -> Result<HowMany, OrderError> {
     let Some(text) = text.filter(|text| *text != "all") else { return Ok(HowMany::All) };
-    let wrong = || OrderError::HowMany(text.into());
+    let invalid = || OrderError::HowMany(text.into());
     match text.strip_suffix('%') {
         Some(percent) => percent
             .parse()
             .ok()
             .filter(|percent| *percent <= 100)
             .map(HowMany::Percent)
-            .ok_or_else(wrong),
-        None => text.parse().map(HowMany::Count).map_err(|_| wrong()),
+            .ok_or_else(invalid),
+        None => text.parse().map(HowMany::Count).map_err(|_| invalid()),
     }
 }
 
@@ -219,6 +227,7 @@ mod tests {
     }
 
     #[test]
+    #[expect(clippy::wildcard_enum_match_arm, reason = "any other order fails the test")]
     fn workers_share_an_order() {
         for (how_many, minions, expect) in [
             (HowMany::All, 10, 10),

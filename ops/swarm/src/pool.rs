@@ -1,18 +1,19 @@
-//! The disk of many minions in one process: their small files in one log, synced for all who wait
-//! at one time.
+//! A disk for the many minions of one process. It stores all their small files in one append-only
+//! log, and one sync serves all writers that are waiting (group commit).
 //!
 //! ```text
 //!   record = magic "SP" · length u32 · first 8 bytes of BLAKE3(body) · body
 //!   body   = kind u8 (1 put, 2 append, 3 remove) · length of the path u16 · path · bytes
 //! ```
 //!
-//! **Invariants.** A change is reported as done after the log that holds it was synced. A change
-//! made during a sync joins the next one, so N minions that write at one time pay for two syncs and
-//! not for N. What a crash tore at the end was never reported and is cut off; damage anywhere else
-//! is an error, because a swarm's directory holds nothing that cannot be made anew. After a failed
-//! write the file's content is unknown: the whole is written anew before anything else.
+//! **Invariants.** A change is reported as done only after the log that holds it has been synced. A
+//! change made during a sync joins the next one, so N concurrent writers pay for two syncs and not
+//! for N. A record that a crash tore at the end of the log was never acknowledged, and is
+//! truncated. Damage anywhere else is an error and is not repaired, because everything in a swarm's
+//! directory can be created again. After a failed write the log's content is unknown, so the next
+//! sync rewrites the entire log.
 //!
-//! **It refuses** large files: everything stands in memory as well.
+//! The pool is not meant for large files, because it also keeps every file in memory.
 
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use rustix::fs::{FlockOperation, flock};
@@ -24,15 +25,15 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
-/// The log is written anew when it is so many times as long as what it holds, and longer than
-/// [`LOG_BYTES_SPARED`].
+/// The ratio of log size to live data above which the log is compacted, provided that it is also
+/// longer than [`COMPACTION_BYTES_MIN`].
 const LOG_TIMES_MAX: u64 = 4;
 
-/// A log below this is never worth writing anew.
+/// The log size, in bytes, up to which compaction is not worthwhile.
 const LOG_BYTES_SPARED: u64 = 16 * 1024 * 1024;
 
-/// Contents from this length on are kept once if the file that was written before has the same: all
-/// minions keep the same master list.
+/// The size, in bytes, from which a file shares its memory with the previously written file if both
+/// are equal. This pays off because all minions store the same master list.
 const SHARED_BYTES_MIN: usize = 512;
 
 const MAGIC: [u8; 2] = *b"SP";
@@ -41,12 +42,12 @@ const PUT: u8 = 1;
 const APPEND: u8 = 2;
 const REMOVE: u8 = 3;
 
-/// What a file holds.
+/// The contents of one file in the pool.
 #[derive(Debug, Clone)]
 enum Contents {
-    /// Put as a whole; perhaps by several.
+    /// Contents that were written in one piece. Several files may share them.
     Shared(Arc<[u8]>),
-    /// Appended to.
+    /// Contents that have been appended to.
     Own(Vec<u8>),
 }
 
@@ -59,45 +60,54 @@ impl Contents {
     }
 }
 
-/// What became of one sync, for all who waited for it.
+/// The result of one sync, shared by all writers that wait for it. It is unset until the sync ends.
 type Outcome = Arc<OnceLock<std::result::Result<(), String>>>;
 
+/// The files in memory and the progress of writing them to the log.
 struct State {
     files: BTreeMap<PathBuf, Contents>,
-    /// Bytes of paths and contents.
+    /// The total size of all current paths and contents, in bytes.
     live_bytes: u64,
+    /// The most recently written large contents, which the next file reuses if it is equal.
     last_shared: Option<Arc<[u8]>>,
+    /// The open log. `None` while a sync uses it, and after a failed write.
     log: Option<File>,
     log_bytes: u64,
-    /// Records that are in memory and in no sync yet.
+    /// The encoded records that are applied in memory but not yet part of a sync.
     waiting: Vec<u8>,
-    /// Of the sync that will take them.
+    /// The result of the next sync, which will write those records.
     next: Outcome,
     syncing: bool,
+    /// Whether the last write failed, so that the log's content is unknown.
     suspect: bool,
     syncs: u64,
 }
 
-/// The disk. Paths are names inside of it.
+/// A [`Disk`] that stores the files of many minions in one log. Paths are only keys within the log.
 pub struct Pool {
     path: PathBuf,
     state: Mutex<State>,
     synced: Condvar,
 }
 
-/// What one sync writes.
+/// The bytes that one sync writes.
 enum Batch {
+    /// New records to append to the log.
     More(Vec<u8>),
+    /// A complete log that replaces the old one.
     Whole(Vec<u8>),
 }
 
 impl Pool {
-    /// Opens the log at `path`, made if need be, and reads it. Fails if another process has it
-    /// open.
+    /// Opens or creates the log at `path`, and loads its files into memory.
+    ///
+    /// Fails if another process has the log open, if the log is damaged anywhere but at its end, or
+    /// on an I/O error.
     pub fn open(path: impl Into<PathBuf>) -> Result<Self> {
         let path = path.into();
-        let at = |error: Error| Error::new(error.kind(), format!("{}: {error}", path.display()));
-        let mut log = open_for_append(&path).map_err(at)?;
+        let with_path =
+            |error: Error| Error::new(error.kind(), format!("{}: {error}", path.display()));
+        let mut log = open_for_append(&path).map_err(with_path)?;
         flock(&log, FlockOperation::NonBlockingLockExclusive).map_err(|_| {
             Error::other(format!(
                 "{}: another swarm works on this directory; give this one its own",
@@ -106,7 +116,7 @@ impl Pool {
         })?;
 
         let mut bytes = Vec::new();
-        log.read_to_end(&mut bytes).map_err(at)?;
+        log.read_to_end(&mut bytes).map_err(with_path)?;
 
         let mut state = State {
             files: BTreeMap::new(),
@@ -121,39 +131,44 @@ impl Pool {
             syncs: 0,
         };
 
-        let good = state.replay(&bytes);
-        if good < bytes.len() {
-            if has_record(&bytes[good + 1..]) {
+        let valid_len = state.replay(&bytes);
+
+        // An invalid tail is a torn write and is truncated, unless a valid record follows it.
+        if valid_len < bytes.len() {
+            if has_record(&bytes[valid_len + 1..]) {
                 let text = format!(
-                    "{}: damaged at byte {good}; move the directory away and let the swarm enrol \
-                     anew",
+                    "{}: damaged at byte {valid_len}; move the directory away and let the swarm \
+                     enrol anew",
                     path.display()
                 );
                 return Err(Error::new(ErrorKind::InvalidData, text));
             }
-            log.set_len(good as u64).and_then(|()| log.sync_all()).map_err(at)?;
+            log.set_len(valid_len as u64).and_then(|()| log.sync_all()).map_err(with_path)?;
         }
 
-        (state.log, state.log_bytes) = (Some(log), good as u64);
+        state.log = Some(log);
+        state.log_bytes = valid_len as u64;
         sync_dir_of(&path)?;
         Ok(Self { path, state: Mutex::new(state), synced: Condvar::new() })
     }
 
-    /// Syncs so far: what a group commit saves.
+    /// Returns the number of syncs so far, which shows how well group commit works.
     pub fn syncs(&self) -> u64 {
         self.state.lock().syncs
     }
 
-    /// Makes one change and returns when it is on disk. The other tasks of this thread go on
-    /// elsewhere meanwhile.
+    /// Makes one change and returns when it is on disk. On a multi-threaded runtime, the other
+    /// tasks of this thread move to other threads in the meantime.
     fn change(&self, kind: u8, path: &Path, bytes: &[u8]) -> Result<()> {
-        let multi = tokio::runtime::Handle::try_current().is_ok_and(|runtime| {
+        let is_multi_threaded = tokio::runtime::Handle::try_current().is_ok_and(|runtime| {
             runtime.runtime_flavor() == tokio::runtime::RuntimeFlavor::MultiThread
         });
         let commit = || self.commit(kind, path, bytes);
-        if multi { tokio::task::block_in_place(commit) } else { commit() }
+        if is_multi_threaded { tokio::task::block_in_place(commit) } else { commit() }
     }
 
+    /// Applies one change in memory and blocks until a sync has made it durable. If no sync is
+    /// running, this thread performs it.
     fn commit(&self, kind: u8, path: &Path, bytes: &[u8]) -> Result<()> {
         let record = record(kind, path, bytes)?;
         let mut state = self.state.lock();
@@ -165,7 +180,7 @@ impl Pool {
             if let Some(outcome) = outcome.get() {
                 return outcome
                     .clone()
-                    .map_err(|cause| Error::other(format!("{}: {cause}", self.path.display())));
+                    .map_err(|reason| Error::other(format!("{}: {reason}", self.path.display())));
             }
 
             if state.syncing {
@@ -176,27 +191,31 @@ impl Pool {
         }
     }
 
-    /// Writes and syncs what waits, on behalf of all who wait for it.
+    /// Writes and syncs all unsynced records, then wakes the writers that wait for them. The lock
+    /// is released during the I/O.
     fn sync<'a>(&'a self, mut state: MutexGuard<'a, State>) -> MutexGuard<'a, State> {
         let outcome = std::mem::take(&mut state.next);
-        let is_long =
+        let needs_compaction =
             state.log_bytes > LOG_BYTES_SPARED.max(state.live_bytes.saturating_mul(LOG_TIMES_MAX));
-        let waiting = std::mem::take(&mut state.waiting);
+        let records = std::mem::take(&mut state.waiting);
         let log = state.log.take();
         let (batch, log) = match log {
-            Some(log) if !state.suspect && !is_long => (Batch::More(waiting), Some(log)),
-            // What waits is in memory already, and so in the whole.
+            Some(log) if !state.suspect && !needs_compaction => (Batch::More(records), Some(log)),
+            // The unsynced records are already applied in memory, so the rewrite includes them.
             _ => (Batch::Whole(state.whole()), None),
         };
+
+        // Write without the lock, so that other writers can queue records for the next sync.
         state.syncing = true;
         drop(state);
         let written = self.write(&batch, log);
+
         let mut state = self.state.lock();
         state.syncing = false;
         state.syncs += 1;
         state.suspect = written.is_err();
 
-        let told = match written {
+        let result = match written {
             Ok(log) => {
                 state.log = Some(log);
                 state.log_bytes = match &batch {
@@ -208,11 +227,13 @@ impl Pool {
             Err(error) => Err(error.to_string()),
         };
 
-        outcome.get_or_init(|| told);
+        outcome.get_or_init(|| result);
         self.synced.notify_all();
         state
     }
 
+    /// Appends `batch` to `log`, or atomically replaces the log with a new file. Returns the
+    /// synced, open log.
     fn write(&self, batch: &Batch, log: Option<File>) -> Result<File> {
         match (batch, log) {
             (Batch::More(bytes), Some(mut log)) => {
@@ -225,7 +246,7 @@ impl Pool {
                 let mut log = open_for_append(&temporary)?;
                 log.set_len(0)?;
 
-                // The lock goes with the file: it is taken before the name is.
+                // The lock belongs to the file, so take it before the file gets the log's name.
                 flock(&log, FlockOperation::NonBlockingLockExclusive)?;
                 log.write_all(bytes)?;
                 log.sync_all()?;
@@ -238,32 +259,35 @@ impl Pool {
 }
 
 impl State {
+    /// Applies one record to the files in memory, and updates `live_bytes`.
     fn apply(&mut self, kind: u8, path: &Path, bytes: &[u8]) {
-        let weight = |contents: &Contents| (path.as_os_str().len() + contents.bytes().len()) as u64;
+        let size_of =
+            |contents: &Contents| (path.as_os_str().len() + contents.bytes().len()) as u64;
         match kind {
             APPEND => {
                 let before = self.files.remove(path);
-                self.live_bytes -= before.as_ref().map_or(0, weight);
-                let mut whole = match before {
-                    Some(Contents::Own(whole)) => whole,
-                    Some(Contents::Shared(whole)) => whole.to_vec(),
+                self.live_bytes -= before.as_ref().map_or(0, size_of);
+                let mut buffer = match before {
+                    Some(Contents::Own(buffer)) => buffer,
+                    Some(Contents::Shared(buffer)) => buffer.to_vec(),
                     None => Vec::new(),
                 };
-                whole.extend_from_slice(bytes);
-                let contents = Contents::Own(whole);
-                self.live_bytes += weight(&contents);
+                buffer.extend_from_slice(bytes);
+                let contents = Contents::Own(buffer);
+                self.live_bytes += size_of(&contents);
                 self.files.insert(path.into(), contents);
             }
-            REMOVE => self.live_bytes -= self.files.remove(path).as_ref().map_or(0, weight),
+            REMOVE => self.live_bytes -= self.files.remove(path).as_ref().map_or(0, size_of),
             _ => {
                 let contents = Contents::Shared(self.shared(bytes));
-                self.live_bytes += weight(&contents);
+                self.live_bytes += size_of(&contents);
                 let before = self.files.insert(path.into(), contents);
-                self.live_bytes -= before.as_ref().map_or(0, weight);
+                self.live_bytes -= before.as_ref().map_or(0, size_of);
             }
         }
     }
 
+    /// Copies `bytes` into an `Arc`, or reuses the previous large contents if they are equal.
     fn shared(&mut self, bytes: &[u8]) -> Arc<[u8]> {
         if bytes.len() < SHARED_BYTES_MIN {
             return bytes.into();
@@ -277,7 +301,7 @@ impl State {
         new
     }
 
-    /// Records that make everything that is there.
+    /// Encodes all current files as a compacted log, with one put record per file.
     fn whole(&self) -> Vec<u8> {
         let put = |(path, contents): (&PathBuf, &Contents)| {
             record(PUT, path, contents.bytes()).unwrap_or_default()
@@ -285,14 +309,15 @@ impl State {
         self.files.iter().flat_map(put).collect()
     }
 
-    /// Applies all good records from the start, and tells how many bytes they are.
+    /// Applies records from the start of `bytes` up to the first invalid one. Returns the number of
+    /// bytes applied.
     fn replay(&mut self, bytes: &[u8]) -> usize {
-        let mut at = 0;
-        while let Some((kind, path, contents, len)) = record_at(&bytes[at..]) {
+        let mut offset = 0;
+        while let Some((kind, path, contents, len)) = record_at(&bytes[offset..]) {
             self.apply(kind, &path, contents);
-            at += len;
+            offset += len;
         }
-        at
+        offset
     }
 }
 
@@ -300,18 +325,21 @@ fn open_for_append(path: &Path) -> Result<File> {
     OpenOptions::new().read(true).append(true).create(true).mode(0o600).open(path)
 }
 
+/// Syncs the directory that contains `path`.
 fn sync_dir_of(path: &Path) -> Result<()> {
     let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
     File::open(dir).and_then(|dir| dir.sync_all())
 }
 
+/// Encodes one log record. Fails if the path or the contents are too long for their length fields.
 fn record(kind: u8, path: &Path, bytes: &[u8]) -> Result<Vec<u8>> {
     use std::os::unix::ffi::OsStrExt;
 
     let name = path.as_os_str().as_bytes();
-    let wrong = |_| Error::new(ErrorKind::InvalidInput, format!("{}: too long", path.display()));
-    let name_len = u16::try_from(name.len()).map_err(wrong)?;
-    let len = u32::try_from(3 + name.len() + bytes.len()).map_err(wrong)?;
+    let too_long = |_| Error::new(ErrorKind::InvalidInput, format!("{}: too long", path.display()));
+    let name_len = u16::try_from(name.len()).map_err(too_long)?;
+    let len = u32::try_from(3 + name.len() + bytes.len()).map_err(too_long)?;
+
     let mut record = Vec::with_capacity(HEADER_BYTES + len as usize);
     record.extend_from_slice(&MAGIC);
     record.extend_from_slice(&len.to_le_bytes());
@@ -320,12 +348,15 @@ fn record(kind: u8, path: &Path, bytes: &[u8]) -> Result<Vec<u8>> {
     record.extend_from_slice(&name_len.to_le_bytes());
     record.extend_from_slice(name);
     record.extend_from_slice(bytes);
-    let sum = blake3::hash(&record[HEADER_BYTES..]);
-    record[6..HEADER_BYTES].copy_from_slice(&sum.as_bytes()[..8]);
+
+    // Fill in the checksum of the body.
+    let checksum = blake3::hash(&record[HEADER_BYTES..]);
+    record[6..HEADER_BYTES].copy_from_slice(&checksum.as_bytes()[..8]);
     Ok(record)
 }
 
-/// The record at the start of `bytes`: kind, path, contents, and its whole length.
+/// Decodes the record at the start of `bytes` into its kind, path, contents and total encoded
+/// length. Returns `None` if the record is incomplete or invalid.
 fn record_at(bytes: &[u8]) -> Option<(u8, PathBuf, &[u8], usize)> {
     use std::os::unix::ffi::OsStrExt;
 
@@ -347,7 +378,8 @@ fn record_at(bytes: &[u8]) -> Option<(u8, PathBuf, &[u8], usize)> {
     known.then(|| (*kind, std::ffi::OsStr::from_bytes(name).into(), contents, HEADER_BYTES + len))
 }
 
-/// Whether a good record stands anywhere in `bytes`: then what is before it is no torn end.
+/// Returns whether a valid record starts anywhere in `bytes`. If so, the damage before it is not a
+/// torn write at the end of the log.
 fn has_record(bytes: &[u8]) -> bool {
     (0..bytes.len()).any(|at| bytes[at..].starts_with(&MAGIC) && record_at(&bytes[at..]).is_some())
 }
@@ -365,7 +397,8 @@ impl Disk for Pool {
     }
 
     fn replace(&self, path: &Path, bytes: &[u8]) -> Result<()> {
-        // One writer a file: what is there was reported as durable to the same minion.
+        // Skip a write that changes nothing. Each file has one writer, so the same minion has
+        // already waited for these contents to become durable.
         if self.state.lock().files.get(path).is_some_and(|contents| contents.bytes() == bytes) {
             return Ok(());
         }
@@ -400,6 +433,7 @@ impl Disk for Pool {
 mod tests {
     use super::*;
 
+    /// Reads the file `path` from the pool, or returns `None` if it does not exist.
     fn there(pool: &Pool, path: &str) -> Option<Vec<u8>> {
         pool.read(Path::new(path), 1 << 20).expect("read")
     }
@@ -433,12 +467,13 @@ mod tests {
         let log = home.path().join("pool");
         let pool = Pool::open(&log).expect("opens");
         pool.replace(Path::new("a"), b"kept").expect("written");
-        let whole = std::fs::metadata(&log).expect("there").len();
+        let first_record_len = std::fs::metadata(&log).expect("there").len();
         pool.append(Path::new("b"), b"torn").expect("written");
         drop(pool);
 
+        // Truncate the log at every byte of the second record.
         let bytes = std::fs::read(&log).expect("read");
-        for cut in usize::try_from(whole).expect("small")..bytes.len() {
+        for cut in usize::try_from(first_record_len).expect("small")..bytes.len() {
             std::fs::write(&log, &bytes[..cut]).expect("cut");
             let pool = Pool::open(&log).expect("opens");
             assert_eq!(
@@ -453,9 +488,10 @@ mod tests {
             assert_eq!(there(&pool, "b").as_deref(), Some(b"again".as_slice()), "cut at {cut}");
         }
 
-        let mut bent = bytes;
-        bent[HEADER_BYTES + 1] ^= 1;
-        std::fs::write(&log, &bent).expect("bent");
+        // Damage in the first record is an error, because a valid record follows it.
+        let mut damaged = bytes;
+        damaged[HEADER_BYTES + 1] ^= 1;
+        std::fs::write(&log, &damaged).expect("bent");
         let error = Pool::open(&log).err().expect("damage is no torn end");
         assert!(error.to_string().contains("damaged at byte 0"), "{error}");
     }

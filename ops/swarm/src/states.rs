@@ -1,8 +1,8 @@
-//! State runs of a swarm's minions: the real engine, on a thread, below a root directory of each
-//! minion's own.
+//! Runs states for the minions of a swarm. The real state engine runs on a thread, and each minion
+//! has its own root directory.
 //!
-//! **Caveat.** Files go below that directory, but programs are not confined to it: `cmd.run` and
-//! `pkg.installed` act on this machine.
+//! **Caveat.** Files are written below that directory, but programs are not confined to it.
+//! `cmd.run` and `pkg.installed` affect this machine.
 
 use saltern_minion::executor::Work;
 use saltern_minion::modules::{self, Context, FunctionError};
@@ -14,28 +14,31 @@ use std::sync::Arc;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, watch};
 
-/// Runs of one worker at a time. Each holds one of the threads that the agents need for their disk
-/// as well.
+/// The limit on concurrent state runs in one worker. Each run occupies a blocking thread, and the
+/// agents need the same threads for disk access.
 static RUNS: Semaphore = Semaphore::const_new(24);
 
-/// What stands for the host of one minion.
+/// The runner of one minion's states, with a root directory that takes the place of a host.
 #[derive(Clone)]
 pub struct Rooted {
-    /// Its root directory.
+    /// The directory that the minion's states treat as `/`.
     pub root: PathBuf,
-    /// The way to its agent, once that has started.
+    /// The relay through which the agent sends requests to its master. `None` until the agent has
+    /// started.
     pub relay: watch::Receiver<Option<Relay>>,
 }
 
 impl Rooted {
-    /// Whether `function` runs here.
+    /// Returns whether `function` belongs to a module that this runner handles: `state`, `cp`,
+    /// `pillar` or `config`.
     pub fn runs(function: &str) -> bool {
         matches!(function.split('.').next(), Some("state" | "cp" | "pillar" | "config"))
     }
 
-    /// Runs a job as a supervisor would.
+    /// Runs a job below the root directory, as a real minion's job supervisor would, and returns
+    /// its outcome. Waits first for a permit and for the agent to start.
     pub async fn run(mut self, mut work: Work, context: Context) -> Outcome {
-        let _turn = RUNS.acquire().await;
+        let _permit = RUNS.acquire().await;
         let Some(relay) =
             self.relay.wait_for(Option::is_some).await.ok().and_then(|relay| relay.clone())
         else {
@@ -47,14 +50,19 @@ impl Rooted {
         };
 
         let (_, settings) = work.host.take().unwrap_or_default();
-        let site = Site {
+        let location = Site {
             masters: Some(Arc::new(Direct { relay, runtime: Handle::current() })),
             revisions: work.revisions.clone(),
             root: self.root.clone(),
             ..Site::local(self.root.join("var/lib/saltern-minion"))
         };
 
-        states::run(Context { job: Some(work.jid), ..context }, settings, site, work.invocation())
-            .await
+        states::run(
+            Context { job: Some(work.jid), ..context },
+            settings,
+            location,
+            work.invocation(),
+        )
+        .await
     }
 }

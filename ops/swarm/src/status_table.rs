@@ -1,4 +1,5 @@
-//! Which of a worker's minions work: kept up to date by what their agents say, read for figures.
+//! Tracks the connection status of a worker's minions. The agents' status updates fill the table,
+//! and the swarm's statistics are computed from it.
 
 use parking_lot::Mutex;
 use saltern_minion::agent::Status;
@@ -9,43 +10,51 @@ use std::sync::Arc;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::watch;
 
-/// What is known of one minion.
+/// The last known status of one minion.
 #[derive(Debug, Clone, Default)]
 struct Row {
     id: String,
+    /// The name of the master to which the minion is connected.
     attached: Option<String>,
-    /// It works through its master.
+    /// Whether the minion can receive jobs: its key is accepted, and it is connected and
+    /// subscribed.
     ready: bool,
     standing: Option<KeyStatus>,
+    /// The number of outcomes that the minion has yet to deliver.
     waiting: usize,
-    /// A second session waits.
+    /// Whether the minion has a standby session with a second master.
     standby: bool,
-    /// What its present agent has counted.
+    /// The connection attempts counted by the minion's current agent.
     attempts: u64,
-    /// It was told to stay away, or to leave for a moment.
+    /// Whether the swarm has stopped the minion on purpose, possibly for a restart.
     away: bool,
     frozen: bool,
 }
 
+/// The status of all minions of a worker, and the counters over all of them.
 #[derive(Debug, Default)]
 struct Rows {
     rows: Vec<Row>,
+    /// The number of times that a minion stopped being ready without having been stopped by the
+    /// swarm.
     lost: u64,
+    /// The total connection attempts, including those of agents that have exited.
     attempts: u64,
+    /// The last time at which a minion became or stopped being ready, in Unix microseconds.
     ready_since_us: u64,
 }
 
-/// The minions of a worker, by their number in it.
+/// The connection status of a worker's minions, indexed by their number within the worker.
 pub struct StatusTable {
     rows: Mutex<Rows>,
     clock: Arc<dyn Clock>,
-    /// Where changes are sent, if events were asked for. What waits there is bounded by what
-    /// changes.
+    /// The channel for status changes, if `--events` was given. It holds at most one line per
+    /// change.
     events: Option<UnboundedSender<Line>>,
 }
 
 impl StatusTable {
-    /// Minions with these ids, all of them away.
+    /// Creates a table in which the minions `ids` are all stopped.
     pub fn new(
         ids: impl Iterator<Item = String>,
         clock: Arc<dyn Clock>,
@@ -56,58 +65,66 @@ impl StatusTable {
         Self { rows: Mutex::new(Rows { rows, ready_since_us, ..Rows::default() }), clock, events }
     }
 
-    /// It was told to be away, or not to be any more.
-    pub fn tell_away(&self, number: usize, away: bool) {
+    /// Records whether the swarm has stopped minion `number` on purpose.
+    pub fn tell_away(&self, number: usize, stopped: bool) {
         if let Some(row) = self.rows.lock().rows.get_mut(number) {
-            row.away = away;
+            row.away = stopped;
         }
     }
 
-    /// It was told to stand still, or to go on.
+    /// Records whether minion `number` is frozen.
     pub fn tell_frozen(&self, number: usize, frozen: bool) {
         if let Some(row) = self.rows.lock().rows.get_mut(number) {
             row.frozen = frozen;
         }
     }
 
-    /// Notes what an agent says of itself; `None` when it has ended.
+    /// Records the status that the agent of minion `number` reports. `None` means that the agent
+    /// has exited.
+    ///
+    /// Sends an event if the master through which the minion is ready has changed.
     fn note(&self, number: usize, status: Option<&Status>) {
         let at_us = self.clock.wall_unix_micros();
-        let mut held = self.rows.lock();
-        let rows = &mut *held;
+        let mut guard = self.rows.lock();
+        let rows = &mut *guard;
         let Some(row) = rows.rows.get_mut(number) else { return };
-        let before = row.ready.then(|| row.attached.clone()).flatten();
-        let name = |status: &Status| status.attached.as_ref().map(|attached| attached.name.clone());
-        row.attached = status.and_then(name);
+        let master_before = if row.ready { row.attached.clone() } else { None };
+
+        let master_name =
+            |status: &Status| status.attached.as_ref().map(|attached| attached.name.clone());
+        row.attached = status.and_then(master_name);
         row.standing = status.and_then(|status| status.standing).or(row.standing);
         row.waiting = status.map_or(row.waiting, |status| status.waiting);
         row.standby = status.is_some_and(|status| status.standby.is_some());
         let attempts = status.map_or(0, |status| status.attempts);
 
-        // An agent that was started anew counts from nothing.
+        // A restarted agent counts its attempts from zero again.
         rows.attempts += attempts.checked_sub(row.attempts).unwrap_or(attempts);
         row.attempts = attempts;
+
+        // The rest applies only if the minion became ready, stopped being ready or changed masters.
         let accepted = matches!(row.standing, Some(KeyStatus::Accepted { .. }));
         row.ready =
             accepted && row.attached.is_some() && status.is_some_and(|status| status.subscribed);
-        let now = row.ready.then(|| row.attached.clone()).flatten();
-        if before == now {
+        let master_now = if row.ready { row.attached.clone() } else { None };
+        if master_before == master_now {
             return;
         }
 
         let minion = row.id.clone();
-        let was_told = row.away;
-        rows.lost += u64::from(now.is_none() && !was_told);
-        if before.is_none() || now.is_none() {
+        let was_stopped = row.away;
+        rows.lost += u64::from(master_now.is_none() && !was_stopped);
+        if master_before.is_none() || master_now.is_none() {
             rows.ready_since_us = at_us;
         }
         if let Some(events) = &self.events {
-            // The writer ends with the worker.
-            let _ = events.send(Line::Event(Event { minion, master: now, at_us }));
+            // Sending fails only when the worker is exiting.
+            let _ = events.send(Line::Event(Event { minion, master: master_now, at_us }));
         }
     }
 
-    /// The part of the figures that is known here.
+    /// Returns the statistics on the minions' connections and keys. Other fields have their default
+    /// values.
     pub fn figures(&self) -> Figures {
         let rows = self.rows.lock();
         let mut figures = Figures {
@@ -150,15 +167,15 @@ impl StatusTable {
     }
 }
 
-/// Keeps the row of one agent up to date until the agent has ended.
+/// Copies each status change of minion `number` into the table, until its agent exits.
 pub async fn follow(
     status_table: Arc<StatusTable>,
     number: usize,
     mut status: watch::Receiver<Status>,
 ) {
     loop {
-        let now = status.borrow_and_update().clone();
-        status_table.note(number, Some(&now));
+        let current = status.borrow_and_update().clone();
+        status_table.note(number, Some(&current));
         if status.changed().await.is_err() {
             status_table.note(number, None);
             return;
@@ -177,6 +194,7 @@ mod tests {
     use saltern_wire::io::Address;
     use tokio::sync::mpsc;
 
+    /// Returns the status of an accepted minion that is connected to `master`.
     fn status(master: Option<&str>, subscribed: bool) -> Status {
         let attached = |name: &str| Attached {
             master: MasterId(1),
@@ -200,8 +218,9 @@ mod tests {
     fn second_sessions_and_attempts_are_counted_over_an_agents_lives() {
         let ids = std::iter::once("web-1".to_owned());
         let status_table = StatusTable::new(ids, Arc::new(SystemClock::new()), None);
-        let waits = Status { standby: status(Some("b"), true).attached, ..status(Some("a"), true) };
-        status_table.note(0, Some(&waits));
+        let with_standby =
+            Status { standby: status(Some("b"), true).attached, ..status(Some("a"), true) };
+        status_table.note(0, Some(&with_standby));
         assert_eq!((status_table.figures().standby, status_table.figures().attempts), (1, 1));
 
         status_table.note(0, Some(&Status { attempts: 4, ..status(Some("b"), true) }));
@@ -212,7 +231,7 @@ mod tests {
         );
 
         status_table.note(0, None);
-        status_table.note(0, Some(&waits));
+        status_table.note(0, Some(&with_standby));
         assert_eq!(
             (status_table.figures().standby, status_table.figures().attempts),
             (1, 5),
@@ -222,9 +241,11 @@ mod tests {
 
     #[test]
     fn a_minion_works_once_it_listens_and_is_lost_unless_it_was_told_to_go() {
-        let (events, mut told) = mpsc::unbounded_channel();
+        let (events, mut received) = mpsc::unbounded_channel();
         let ids = ["web-1".to_owned(), "web-2".to_owned()].into_iter();
         let status_table = StatusTable::new(ids, Arc::new(SystemClock::new()), Some(events));
+
+        // Both minions connect to master "a" and then subscribe.
         for number in 0..2 {
             status_table.tell_away(number, false);
             status_table.note(number, Some(&status(Some("a"), false)));
@@ -234,7 +255,8 @@ mod tests {
         let figures = status_table.figures();
         assert_eq!((figures.attached, figures.ready, figures.away, figures.lost), (2, 2, 0, 0));
 
-        // A promotion: another master, and no moment without one.
+        // web-1 moves to its standby master without a gap, and then loses it. web-2 is stopped on
+        // purpose, so only web-1 counts as lost.
         status_table.note(0, Some(&status(Some("b"), true)));
         status_table.note(0, Some(&status(None, false)));
         status_table.tell_away(1, true);
@@ -242,13 +264,14 @@ mod tests {
         let figures = status_table.figures();
         assert_eq!((figures.attached, figures.ready, figures.away, figures.lost), (0, 0, 1, 1));
 
+        // Each change of a minion's master produced one event.
         let mut masters = Vec::new();
-        while let Ok(Line::Event(event)) = told.try_recv() {
+        while let Ok(Line::Event(event)) = received.try_recv() {
             masters.push((event.minion, event.master));
         }
 
         assert_eq!(figures.attempts, 2, "one each");
-        let expect = [
+        let expected = [
             ("web-1", Some("a")),
             ("web-2", Some("a")),
             ("web-1", Some("b")),
@@ -258,7 +281,7 @@ mod tests {
 
         assert_eq!(
             masters,
-            expect.map(|(minion, master)| (minion.to_owned(), master.map(str::to_owned)))
+            expected.map(|(minion, master)| (minion.to_owned(), master.map(str::to_owned)))
         );
     }
 }

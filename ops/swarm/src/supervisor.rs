@@ -1,12 +1,14 @@
-//! The parent of a swarm's workers: starts them, adds up what they say, and passes orders on.
+//! The parent process of a swarm. It starts the workers, forwards orders to them and merges their
+//! output.
 //!
 //! ```text
-//!   stdin, control socket ──▶ orders, one after the other ──▶ every worker's stdin (its share of HOW-MANY)
-//!   every worker's stdout ──▶ events as they are · figures and answers added up ──▶ stdout
+//!   stdin, control socket ──▶ one order at a time ──▶ each worker's stdin (its part of HOW-MANY)
+//!   each worker's stdout ──▶ events unchanged, statistics and replies summed ──▶ stdout
 //! ```
 //!
-//! **Invariants.** An order has its answer once every worker has answered. A worker that ends by
-//! itself ends the swarm with an error. Workers end with their parent, however it ends.
+//! **Invariants.** An order gets its reply once every worker has replied. If a worker exits by
+//! itself, the swarm exits with an error. The workers exit when the supervisor does, for whatever
+//! reason.
 
 use crate::Plan;
 use crate::orders::Order;
@@ -23,77 +25,85 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::task::TaskTracker;
 
-/// How long workers may take to end before they are killed: as long as their minions have, and a
-/// little more.
+/// The time that workers get to exit before they are killed. It is a little more than the 10 s that
+/// a worker gives its minions to stop.
 const FAREWELL: Duration = Duration::from_secs(12);
 
-/// Lines that wait to be read here. Workers wait when it is full.
+/// The capacity of the queue of lines from the workers. Workers block when it is full.
 const LINES_MAX: usize = 4096;
 
-/// Orders that wait. The sender waits when it is full.
+/// The capacity of the queue of orders. Senders wait when it is full.
 const ORDERS_MAX: usize = 64;
 
-/// Why a swarm ends. One line each.
+/// An error that ends a swarm. Each message is one line.
 #[derive(Debug, thiserror::Error)]
 pub enum CrewError {
-    /// A process or pipe failed.
+    /// Starting a worker, writing to it or waiting for it failed.
     #[error("worker {number}: {source}")]
     Worker {
-        /// Which, from 1.
+        /// The worker's number, counted from 1.
         number: usize,
-        /// What the system said.
+        /// The operating system's error.
         source: std::io::Error,
     },
-    /// A worker ended by itself.
+    /// A worker exited by itself.
     #[error("worker {number} has ended ({status}); what it complained of stands above")]
     Ended {
-        /// Which, from 1.
+        /// The worker's number, counted from 1.
         number: usize,
-        /// How.
+        /// The worker's exit status.
         status: ExitStatus,
     },
-    /// The control socket cannot be made.
+    /// The control socket cannot be created.
     #[error("--control {}: {source}; another swarm may be listening there", path.display())]
     Control {
-        /// Its path.
+        /// The path of the socket.
         path: PathBuf,
-        /// What the system said.
+        /// The operating system's error.
         source: std::io::Error,
     },
-    /// The system refuses something else.
+    /// Another I/O operation failed.
     #[error(transparent)]
     Io(#[from] std::io::Error),
 }
 
-/// An order, and who wants the answer besides standard output.
+/// An order that the supervisor has received.
 struct Given {
     order: Order,
+    /// The channel for a copy of the reply, if the order came from the control socket.
     reply: Option<oneshot::Sender<Line>>,
 }
 
-/// What comes from the workers.
+/// An output line or the exit of a worker, each with the worker's number.
 enum Heard {
     Line(usize, Line),
     Ended(usize, std::io::Result<ExitStatus>),
 }
 
-/// An order on its way.
+/// An order that was sent to the workers and has not been answered by all of them.
 struct Pending {
+    /// The sum of the replies so far.
     done: Done,
+    /// The number of workers that have not replied yet.
     missing: usize,
     reply: Option<oneshot::Sender<Line>>,
 }
 
+/// The state of the supervisor's main loop.
 struct Supervisor {
     plan: Plan,
     workers: Vec<ChildStdin>,
+    /// The latest statistics of each worker.
     figures: Vec<Figures>,
     waiting: VecDeque<Given>,
     pending: Option<Pending>,
 }
 
-/// Runs a swarm until it is told to quit, standard input not counting when it is closed. Each
-/// worker is `program` with `arguments` and its number.
+/// Runs a swarm until a `quit` order, SIGTERM or SIGINT. Closing standard input does not stop it.
+/// Each worker is started as `program` with `arguments` and `--worker <number>`.
+///
+/// Fails if a worker cannot be started or exits by itself, or if the signal handlers or the
+/// `control` socket cannot be set up.
 pub async fn run(
     plan: Plan,
     program: &Path,
@@ -103,8 +113,9 @@ pub async fn run(
     let mut term = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
 
+    // Start the workers.
     let tasks = TaskTracker::new();
-    let (tell, mut heard) = mpsc::channel(LINES_MAX);
+    let (message_sender, mut messages) = mpsc::channel(LINES_MAX);
     let mut workers = Vec::new();
     for number in 0..plan.workers {
         let failed = |source| CrewError::Worker { number: number + 1, source };
@@ -116,11 +127,12 @@ pub async fn run(
         let (stdin, stdout) =
             pipes.ok_or_else(|| failed(std::io::Error::other("it has no pipes")))?;
         workers.push(stdin);
-        tasks.spawn(listen(number, child, stdout, tell.clone()));
+        tasks.spawn(listen(number, child, stdout, message_sender.clone()));
     }
 
-    let (give, mut given) = mpsc::channel(ORDERS_MAX);
-    tasks.spawn(take(BufReader::new(tokio::io::stdin()), give.clone()));
+    // Accept orders from standard input and from the control socket.
+    let (order_sender, mut orders) = mpsc::channel(ORDERS_MAX);
+    tasks.spawn(take(BufReader::new(tokio::io::stdin()), order_sender.clone()));
 
     if let Some(path) = control {
         let failed = |source| CrewError::Control { path: path.clone(), source };
@@ -129,45 +141,46 @@ pub async fn run(
             std::fs::remove_file(&path).map_err(failed)?;
         }
         let listener = UnixListener::bind(&path).map_err(failed)?;
-        tasks.spawn(serve(listener, give.clone(), tasks.clone()));
+        tasks.spawn(serve(listener, order_sender.clone(), tasks.clone()));
     }
 
+    // Handle worker output and orders, and print statistics at each tick.
     let figures = vec![Figures::default(); plan.workers];
     let mut ticks = tokio::time::interval(plan.every);
     let mut supervisor =
         Supervisor { plan, workers, figures, waiting: VecDeque::new(), pending: None };
     loop {
-        let quits = tokio::select! {
+        let should_quit = tokio::select! {
             biased;
             _ = term.recv() => true,
             _ = interrupt.recv() => true,
-            Some(heard) = heard.recv() => {
-                supervisor.handle_heard(heard).await?;
+            Some(message) = messages.recv() => {
+                supervisor.handle_heard(message).await?;
                 false
             }
-            Some(given) = given.recv() => supervisor.handle_given(given).await?,
+            Some(request) = orders.recv() => supervisor.handle_given(request).await?,
             _ = ticks.tick() => {
                 say(&Line::Figures(Box::new(supervisor.sum())));
                 false
             }
         };
 
-        if quits {
+        if should_quit {
             break;
         }
     }
 
     let count = supervisor.workers.len();
-    let plan_workers = std::mem::take(&mut supervisor.workers);
+    let worker_stdins = std::mem::take(&mut supervisor.workers);
 
-    // The end of their input is the end of the workers.
-    drop(plan_workers);
+    // A worker exits when its standard input is closed.
+    drop(worker_stdins);
 
-    let farewell = async {
-        let mut ended = 0;
-        while ended < count {
-            match heard.recv().await {
-                Some(Heard::Ended(..)) => ended += 1,
+    let all_exited = async {
+        let mut exited = 0;
+        while exited < count {
+            match messages.recv().await {
+                Some(Heard::Ended(..)) => exited += 1,
                 Some(Heard::Line(..)) => {}
                 None => return,
             }
@@ -175,19 +188,22 @@ pub async fn run(
     };
 
     // A worker that takes longer is killed.
-    let _ = tokio::time::timeout(FAREWELL, farewell).await;
+    let _ = tokio::time::timeout(FAREWELL, all_exited).await;
     Ok(())
 }
 
 impl Supervisor {
+    /// Returns the sum of the latest statistics of all workers.
     fn sum(&self) -> Figures {
         let mut sum = Figures::default();
         self.figures.iter().for_each(|figures| sum.add(figures));
         sum
     }
 
-    async fn handle_heard(&mut self, heard: Heard) -> Result<(), CrewError> {
-        match heard {
+    /// Handles an output line of a worker. Fails if the worker has exited, or if the next order
+    /// cannot be sent.
+    async fn handle_heard(&mut self, message: Heard) -> Result<(), CrewError> {
+        match message {
             Heard::Ended(number, Ok(status)) => {
                 Err(CrewError::Ended { number: number + 1, status })
             }
@@ -207,12 +223,13 @@ impl Supervisor {
                 pending.done.add(done);
                 pending.missing -= 1;
 
+                // After the last worker's reply, report the total.
                 if pending.missing == 0
                     && let Some(pending) = self.pending.take()
                 {
                     let line = Line::Done(pending.done);
                     say(&line);
-                    // The asker may be gone.
+                    // The client may have disconnected.
                     let _ = pending.reply.map(|reply| reply.send(line));
                 }
                 self.next().await
@@ -220,16 +237,16 @@ impl Supervisor {
         }
     }
 
-    /// Takes an order; `true` if it is the last.
-    async fn handle_given(&mut self, given: Given) -> Result<bool, CrewError> {
-        if given.order == Order::Quit {
+    /// Queues an order for the workers. Returns `true` if the order is `quit`, which is not queued.
+    async fn handle_given(&mut self, request: Given) -> Result<bool, CrewError> {
+        if request.order == Order::Quit {
             return Ok(true);
         }
-        self.waiting.push_back(given);
+        self.waiting.push_back(request);
         self.next().await.map(|()| false)
     }
 
-    /// Sends the next order, if none is on its way.
+    /// Sends each worker its part of the next queued order, unless an order is still in flight.
     async fn next(&mut self) -> Result<(), CrewError> {
         if self.pending.is_some() {
             return Ok(());
@@ -251,19 +268,25 @@ impl Supervisor {
     }
 }
 
+/// Prints `line` to standard output as JSON.
 fn say(line: &Line) {
     use std::io::Write;
-    // Stdout may be closed; the swarm goes on.
+    // The swarm keeps running even if standard output is closed.
     let _ = writeln!(std::io::stdout(), "{}", serde_json::to_string(line).unwrap_or_default());
 }
 
-/// Hears one worker until it has ended.
-async fn listen(number: usize, mut child: Child, stdout: ChildStdout, tell: mpsc::Sender<Heard>) {
+/// Forwards the output lines of worker `number` to the supervisor, and finally its exit status.
+async fn listen(
+    number: usize,
+    mut child: Child,
+    stdout: ChildStdout,
+    messages: mpsc::Sender<Heard>,
+) {
     let mut lines = BufReader::new(stdout).lines();
     while let Ok(Some(text)) = lines.next_line().await {
         match serde_json::from_str(&text) {
             Ok(line) => {
-                if tell.send(Heard::Line(number, line)).await.is_err() {
+                if messages.send(Heard::Line(number, line)).await.is_err() {
                     return;
                 }
             }
@@ -273,17 +296,18 @@ async fn listen(number: usize, mut child: Child, stdout: ChildStdout, tell: mpsc
         }
     }
 
-    // The supervisor may have ended.
-    let _ = tell.send(Heard::Ended(number, child.wait().await)).await;
+    // The supervisor may have exited.
+    let _ = messages.send(Heard::Ended(number, child.wait().await)).await;
 }
 
-/// Takes orders from standard input.
-async fn take(input: impl AsyncBufRead + Unpin, give: mpsc::Sender<Given>) {
+/// Reads orders from standard input and forwards them to the supervisor. Prints an error for each
+/// invalid line.
+async fn take(input: impl AsyncBufRead + Unpin, orders: mpsc::Sender<Given>) {
     let mut lines = input.lines();
     while let Ok(Some(line)) = lines.next_line().await {
         match Order::parse(&line) {
             Ok(order) => {
-                if give.send(Given { order, reply: None }).await.is_err() {
+                if orders.send(Given { order, reply: None }).await.is_err() {
                     return;
                 }
             }
@@ -292,31 +316,32 @@ async fn take(input: impl AsyncBufRead + Unpin, give: mpsc::Sender<Given>) {
     }
 }
 
-/// Takes orders from the control socket.
-async fn serve(listener: UnixListener, give: mpsc::Sender<Given>, tasks: TaskTracker) {
+/// Accepts connections on the control socket, and serves each in its own task.
+async fn serve(listener: UnixListener, orders: mpsc::Sender<Given>, tasks: TaskTracker) {
     while let Ok((stream, _)) = listener.accept().await {
-        tasks.spawn(converse(stream, give.clone()));
+        tasks.spawn(converse(stream, orders.clone()));
     }
 }
 
-/// One order, one answer, for as long as the other side likes.
-async fn converse(mut stream: UnixStream, give: mpsc::Sender<Given>) {
+/// Reads orders from one control connection and writes one reply for each, until the client
+/// disconnects.
+async fn converse(mut stream: UnixStream, orders: mpsc::Sender<Given>) {
     let (read, mut write) = stream.split();
     let mut lines = BufReader::new(read).lines();
     while let Ok(Some(line)) = lines.next_line().await {
-        let answer = match Order::parse(&line) {
+        let response = match Order::parse(&line) {
             Ok(order) => {
-                let (reply, answered) = oneshot::channel();
-                if give.send(Given { order, reply: Some(reply) }).await.is_err() {
+                let (reply, reply_receiver) = oneshot::channel();
+                if orders.send(Given { order, reply: Some(reply) }).await.is_err() {
                     return;
                 }
-                let Ok(answer) = answered.await else { return };
-                answer
+                let Ok(response) = reply_receiver.await else { return };
+                response
             }
             Err(error) => Line::Error(error.to_string()),
         };
 
-        let text = format!("{}\n", serde_json::to_string(&answer).unwrap_or_default());
+        let text = format!("{}\n", serde_json::to_string(&response).unwrap_or_default());
         if write.write_all(text.as_bytes()).await.is_err() {
             return;
         }

@@ -1,9 +1,9 @@
-//! What the minions of a swarm do: harmless functions, inside the worker, counted.
+//! Runs and counts the functions of a swarm's minions, inside the worker process.
 //!
-//! **Invariants.** Nothing that thousands of minions would do to the one host under them is done:
-//! whatever is neither pure nor `test.*` nor carried out by the agent itself is answered with a
-//! failure that says so, but for states with `--roots`. A journalled job that began twice on one
-//! minion is counted, for as far back as [`STARTS_MAX`] reaches.
+//! **Invariants.** Thousands of minions share one host, so they must not change it. Only pure
+//! functions, `test.*` and the agent's own functions run, and states if `--roots` is given. Any
+//! other function fails with a message that explains this. A journalled job that starts twice on
+//! one minion is counted, as long as its first start is among the last [`STARTS_MAX`].
 
 use crate::call_scheduler::CallScheduler;
 use crate::orders::MARK_LETTERS_MAX;
@@ -27,53 +27,62 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tokio_util::task::TaskTracker;
 
-/// Starts of journalled jobs that are remembered: 170 jobs on 6,000 minions in one worker.
+/// The maximum number of remembered starts of journalled jobs. This covers 170 jobs on 6,000
+/// minions in one worker.
 const STARTS_MAX: usize = 1 << 20;
 
-/// Marks that are remembered.
+/// The maximum number of marks, and of jobs, for which statistics are remembered.
 const MARKS_MAX: usize = 10_000;
 
-/// How the text of a marked call begins.
+/// The prefix of a call's first argument that marks the call for counting, as in
+/// `test.echo mark:NAME`.
 const MARK_PREFIX: &str = "mark:";
 
-/// What the minions of one worker did.
+/// The counters of the calls and jobs that the minions of one worker have run.
 #[derive(Default)]
 pub struct Tally {
-    /// Functions that ran.
+    /// The number of functions that have run.
     pub executed: AtomicU64,
-    /// Those that failed.
+    /// The number of functions that failed.
     pub failed: AtomicU64,
-    /// Journalled jobs that began.
+    /// The number of starts of journalled jobs.
     pub jobs: AtomicU64,
-    /// Journalled jobs that began twice on one minion.
+    /// The number of times that a journalled job started again on the same minion.
     pub doubled: AtomicU64,
     starts: Mutex<Starts>,
 }
 
+/// The recent starts of jobs and marked calls.
 #[derive(Default)]
 struct Starts {
+    /// The job and the minion's number of each start, to detect duplicates.
     starts: BTreeSet<(JobId, usize)>,
+    /// The statistics of marked calls, by the mark's name.
     marks: BTreeMap<String, Mark>,
-    /// Journalled jobs, and how many run each at present.
+    /// The statistics of each journalled job, and the number of minions that are running it now.
     jobs: BTreeMap<JobId, (Mark, u64)>,
 }
 
 impl Tally {
-    /// Who ran the call that is marked `name`.
+    /// Returns how many minions ran the call marked `name`, and when. The count is 0 for an unknown
+    /// mark.
     pub fn mark(&self, name: &str) -> Mark {
         self.starts.lock().marks.get(name).copied().unwrap_or_default()
     }
 
-    /// Who ran the journalled job `jid`.
+    /// Returns how many minions started the journalled job `jid`, and when. The count is 0 for an
+    /// unknown job.
     pub fn job(&self, jid: JobId) -> Mark {
         self.starts.lock().jobs.get(&jid).map(|(mark, _)| *mark).unwrap_or_default()
     }
 
+    /// Counts a call that is not journalled, and also its mark if it has one.
     fn note_call(&self, call: &Invocation, clock: &dyn Clock) {
         self.executed.fetch_add(1, Relaxed);
         let marked =
             call.arguments.first().and_then(|text| text.as_str()?.strip_prefix(MARK_PREFIX));
         let Some(name) = marked.filter(|name| name.len() <= MARK_LETTERS_MAX) else { return };
+
         let mut starts = self.starts.lock();
         if starts.marks.len() >= MARKS_MAX && !starts.marks.contains_key(name) {
             starts.marks.pop_first();
@@ -85,6 +94,8 @@ impl Tally {
         self.failed.fetch_add(u64::from(!outcome.success), Relaxed);
     }
 
+    /// Counts the start of a journalled job on `minion`, and detects whether the job has started
+    /// there before.
     fn note_start(&self, jid: JobId, minion: usize, clock: &dyn Clock) {
         self.executed.fetch_add(1, Relaxed);
         self.jobs.fetch_add(1, Relaxed);
@@ -97,6 +108,7 @@ impl Tally {
         *running += 1;
         mark.note(clock.wall_unix_micros());
         mark.most = mark.most.max(*running);
+
         if !starts.starts.insert((jid, minion)) {
             self.doubled.fetch_add(1, Relaxed);
         }
@@ -107,7 +119,8 @@ impl Tally {
 }
 
 impl Tally {
-    /// A journalled job has its outcome, which the agent has not been told yet.
+    /// Records that a minion has finished a journalled job. This is called before its agent is
+    /// notified.
     fn note_end(&self, jid: JobId) {
         if let Some((_, running)) = self.starts.lock().jobs.get_mut(&jid) {
             *running = running.saturating_sub(1);
@@ -115,23 +128,24 @@ impl Tally {
     }
 }
 
-/// Runs the functions of one minion of a swarm.
+/// The executor of one minion of a swarm. It refuses functions that would change the host.
 pub struct Harmless {
     inner: InProcess,
     disk: Arc<dyn Disk>,
     outbox: PathBuf,
     tally: Arc<Tally>,
     call_scheduler: Arc<CallScheduler>,
-    /// One for each job that runs: it notes the end before the agent hears of it.
+    /// One task per running job, which records the job's end before it notifies the agent.
     ends: TaskTracker,
     /// The minion's number in its worker.
     minion: usize,
+    /// The runner for states, if the swarm was started with `--roots`.
     rooted: Option<Rooted>,
 }
 
 impl Harmless {
-    /// For the minion `minion`, whose outcomes go to the directory `outbox` on `disk` and whose
-    /// host has `facts`.
+    /// Creates the executor of the minion with number `minion`. Outcomes are written to the
+    /// directory `outbox` on `disk`, and `facts` are the host's grains.
     pub fn new(
         disk: Arc<dyn Disk>,
         outbox: PathBuf,
@@ -154,6 +168,8 @@ impl Harmless {
     }
 }
 
+/// Returns whether `function` cannot change the host. This holds for `test.*`, for pure functions
+/// and for unknown ones, which just fail.
 fn is_harmless(function: &str) -> bool {
     function.starts_with("test.")
         || catalog::find(function).is_none_or(|entry| entry.has(Flag::Pure))
@@ -178,21 +194,24 @@ impl Executor for Harmless {
 
         let rooted = self.rooted.clone().filter(|_| Rooted::runs(&work.function));
         if rooted.is_some() || is_harmless(&work.function) {
-            let (tell, mut told) = unbounded_channel();
+            // Intercept the end of the job, so that it is counted before the agent is notified.
+            let (end_sender, mut end_receiver) = unbounded_channel();
             self.ends.spawn(async move {
-                let over = told.recv().await;
+                let finished = end_receiver.recv().await;
                 tally.note_end(jid);
-                if let Some(jid) = over {
-                    // An agent that is gone finds the outcome in the outbox.
+                if let Some(jid) = finished {
+                    // If the agent has stopped, it finds the outcome in the outbox when it
+                    // restarts.
                     let _ = ended.send(jid);
                 }
             });
 
-            let Some(rooted) = rooted else { return self.inner.start(work, context, tell) };
-            self.inner.start_with(work.clone(), rooted.run(work, context), tell);
+            let Some(rooted) = rooted else { return self.inner.start(work, context, end_sender) };
+            self.inner.start_with(work.clone(), rooted.run(work, context), end_sender);
             return Ok(());
         }
 
+        // The function could change the host, so the job fails without running.
         tally.note_end(jid);
         self.tally.failed.fetch_add(1, Relaxed);
         let text = format!(
@@ -203,7 +222,7 @@ impl Executor for Harmless {
         outbox::write(self.disk.as_ref(), &self.outbox, work.jid, &outcome)
             .map_err(|error| error.source)?;
 
-        // An agent that is gone finds the outcome in the outbox.
+        // If the agent has stopped, it finds the outcome in the outbox when it restarts.
         let _ = ended.send(work.jid);
         Ok(())
     }
@@ -255,12 +274,16 @@ mod tests {
         }
 
         assert_eq!(["a", "b", "c"].map(|name| tally.mark(name).count), [2, 1, 0]);
+
+        // Minion 1 starts the same job twice.
         let jid = JobId::mint(LogicalTime::from_unix_micros(1_795_392_390_000_000), 1);
         for minion in [1, 2, 1] {
             tally.note_start(jid, minion, &clock);
         }
 
         assert_eq!((tally.jobs.load(Relaxed), tally.doubled.load(Relaxed)), (3, 1));
+
+        // Each further start follows an end, so never more than three run at once.
         for minion in 3..9 {
             tally.note_end(jid);
             tally.note_start(jid, minion, &clock);

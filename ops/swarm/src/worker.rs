@@ -1,7 +1,8 @@
-//! One worker process of a swarm: orders on standard input, lines of JSON on standard output.
+//! One worker process of a swarm. It reads orders from standard input and writes lines of JSON to
+//! standard output.
 //!
-//! **Invariants.** Orders are carried out one after the other, each answered with one line. The end
-//! of standard input is the end of the worker: a swarm whose parent died leaves nothing behind.
+//! **Invariants.** Orders are carried out one at a time, and each gets one line as its reply. The
+//! worker exits when standard input is closed, so no process is left behind if the supervisor dies.
 
 use crate::Plan;
 use crate::members::{Members, Shared};
@@ -24,28 +25,28 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender};
 use tokio_util::task::TaskTracker;
 
-/// How long agents may take to end at the end.
+/// The time that the agents get to stop when the worker exits.
 const FAREWELL: Duration = Duration::from_secs(10);
 
-/// Signatures that the minions of a worker check once for all of them: those of the jobs of some
-/// minutes.
+/// The capacity of the cache of verified signatures, which all minions of a worker share. It is
+/// enough for several minutes of jobs.
 const SIGNATURES_MAX: usize = 100_000;
 
-/// Why a worker does not work. One line each.
+/// An error that ends a worker. Each message is one line.
 #[derive(Debug, thiserror::Error)]
 pub enum WorkerError {
-    /// The prefix makes no id.
+    /// The prefix does not yield a valid minion id.
     #[error("--prefix: {0}")]
     Id(#[from] IdError),
     /// Files or sockets cannot be used.
     #[error(transparent)]
     Io(#[from] std::io::Error),
-    /// A minion does not start.
+    /// A minion failed to start.
     #[error(transparent)]
     Start(#[from] StartError),
 }
 
-/// What figures are made of.
+/// The counters from which a worker's statistics are collected.
 struct Sources {
     status_table: Arc<StatusTable>,
     tally: Arc<crate::work::Tally>,
@@ -70,19 +71,24 @@ impl Sources {
     }
 }
 
-/// Resident memory of this process.
+/// Returns the resident memory of this process in KiB, or 0 if it cannot be read.
 fn resident_kib() -> u64 {
     let status = Process::myself().and_then(|process| process.status());
     status.ok().and_then(|status| status.vmrss).unwrap_or(0)
 }
 
-/// Processor time of this process: user and system.
+/// Returns the user and system CPU time of this process in microseconds, or `None` if it cannot be
+/// read.
 fn processor_us() -> Option<u64> {
     let stat = Process::myself().ok()?.stat().ok()?;
     Some((stat.utime + stat.stime) * 1_000_000 / procfs::ticks_per_second().max(1))
 }
 
-/// Runs worker `number` of `plan` until it is told to quit.
+/// Runs worker `number` (counted from 0) of a swarm, until a `quit` order or the end of standard
+/// input.
+///
+/// Fails if the prefix yields invalid minion ids, if files or sockets cannot be used, or if a
+/// minion does not start.
 pub async fn run(plan: Plan, number: usize) -> Result<(), WorkerError> {
     memo::turn_on(SIGNATURES_MAX);
     let ids =
@@ -91,6 +97,7 @@ pub async fn run(plan: Plan, number: usize) -> Result<(), WorkerError> {
     let dir = plan.dir_of(number);
     std::fs::create_dir_all(&dir)?;
 
+    // All minions of the worker share one disk, one transport and one clock.
     let pool = Arc::new(Pool::open(dir.join("pool"))?);
     let clock = Arc::new(SystemClock::new());
     let io = Io {
@@ -100,38 +107,41 @@ pub async fn run(plan: Plan, number: usize) -> Result<(), WorkerError> {
         disk: pool.clone(),
     };
 
-    let (lines, written) = mpsc::unbounded_channel();
+    let (lines, line_receiver) = mpsc::unbounded_channel();
     let names = ids.iter().map(ToString::to_string);
     let status_table =
         Arc::new(StatusTable::new(names, clock.clone(), plan.events.then(|| lines.clone())));
     let shared = Shared::new(&plan, io, status_table.clone());
-    let sources = Arc::new(Sources {
+    let counters = Arc::new(Sources {
         status_table,
         tally: shared.tally.clone(),
         dials: shared.dials.clone(),
         pool,
     });
 
+    // Write output in the background while this task carries out the orders.
     let tasks = TaskTracker::new();
-    tasks.spawn(write(written));
-    tasks.spawn(tell_figures(plan.every, sources.clone(), lines.clone()));
-    let mut members = Members::new(shared, ids);
-    obey(&plan, &mut members, &sources, &lines, clock.as_ref()).await?;
+    tasks.spawn(write(line_receiver));
+    tasks.spawn(tell_figures(plan.every, counters.clone(), lines.clone()));
+    let mut minions = Members::new(shared, ids);
+    obey(&plan, &mut minions, &counters, &lines, clock.as_ref()).await?;
 
-    // What was asked for last is still on its way out; the supervisor may be gone.
-    let _ = tokio::time::timeout(FAREWELL, members.stop(usize::MAX)).await;
+    // Stop the minions, with a timeout. The last reply is still being written, and the supervisor
+    // may already be gone.
+    let _ = tokio::time::timeout(FAREWELL, minions.stop(usize::MAX)).await;
     Ok(())
 }
 
-/// Starts all minions, and carries out what comes in.
+/// Starts all minions, then carries out the orders from standard input until `quit` or the end of
+/// the input. Sends one reply per order to `lines`.
 async fn obey(
     plan: &Plan,
-    members: &mut Members,
-    sources: &Sources,
+    minions: &mut Members,
+    counters: &Sources,
     lines: &UnboundedSender<Line>,
     clock: &dyn Clock,
 ) -> Result<(), WorkerError> {
-    members.start((plan.per_second / plan.workers.max(1)).max(1)).await?;
+    minions.start((plan.per_second / plan.workers.max(1)).max(1)).await?;
     let mut orders = BufReader::new(tokio::io::stdin()).lines();
     while let Some(line) = orders.next_line().await? {
         let order = match Order::parse(&line) {
@@ -146,43 +156,45 @@ async fn obey(
         let mut done =
             Done { order: order.to_string(), at_us: clock.wall_unix_micros(), ..Done::default() };
         match &order {
-            Order::Stop(count) => done.minions = members.stop(number_of(*count)).await,
-            Order::Start => done.minions = members.start(usize::MAX).await?,
-            Order::Restart(count) => done.minions = members.restart(number_of(*count)).await?,
-            Order::Cut(count) => done.minions = members.cut(number_of(*count)),
-            Order::Freeze(count) => done.minions = members.freeze(number_of(*count)),
-            Order::Thaw => done.minions = members.thaw(),
-            Order::Mark(name) => done.mark = Some(sources.tally.mark(name)),
-            Order::Job(jid) => done.mark = Some(sources.tally.job(*jid)),
-            Order::Figures => done.figures = Some(Box::new(sources.figures())),
+            Order::Stop(count) => done.minions = minions.stop(number_of(*count)).await,
+            Order::Start => done.minions = minions.start(usize::MAX).await?,
+            Order::Restart(count) => done.minions = minions.restart(number_of(*count)).await?,
+            Order::Cut(count) => done.minions = minions.cut(number_of(*count)),
+            Order::Freeze(count) => done.minions = minions.freeze(number_of(*count)),
+            Order::Thaw => done.minions = minions.thaw(),
+            Order::Mark(name) => done.mark = Some(counters.tally.mark(name)),
+            Order::Job(jid) => done.mark = Some(counters.tally.job(*jid)),
+            Order::Figures => done.figures = Some(Box::new(counters.figures())),
             Order::Quit => break,
         }
 
-        // The writer ends with the worker.
+        // Sending fails only when the worker is exiting.
         let _ = lines.send(Line::Done(done));
     }
 
     Ok(())
 }
 
-/// The supervisor has made it a number.
+/// Converts the count of an order to a number of minions. The supervisor has already resolved
+/// percentages and `all`.
 fn number_of(how_many: HowMany) -> usize {
     how_many.of(crate::MINIONS_MAX)
 }
 
-async fn tell_figures(every: Duration, sources: Arc<Sources>, lines: UnboundedSender<Line>) {
+/// Sends the worker's statistics to `lines` at a fixed interval, until the channel is closed.
+async fn tell_figures(every: Duration, counters: Arc<Sources>, lines: UnboundedSender<Line>) {
     let mut ticks = tokio::time::interval(every);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
 
     loop {
         ticks.tick().await;
-        if lines.send(Line::Figures(Box::new(sources.figures()))).is_err() {
+        if lines.send(Line::Figures(Box::new(counters.figures()))).is_err() {
             return;
         }
     }
 }
 
-/// Writes lines; many at a time when many wait.
+/// Writes `lines` to standard output as JSON, in batches when several are queued.
 async fn write(mut lines: UnboundedReceiver<Line>) {
     let mut stdout = tokio::io::stdout();
     let mut waiting = Vec::new();

@@ -1,141 +1,150 @@
-//! When a drill is broken off. Pure: what was seen comes in, the reason comes out.
+//! The guard, which decides when a drill must be aborted.
 //!
-//! | broken off when | |
-//! |---|---|
-//! | canary operations fail | more than the scenario's share for as long as it says, outside the injection |
-//! | writes stand still | for more than twice the objective |
-//! | voters | fewer healthy ones than a majority for three seconds, unless that is the scenario |
-//! | states differ | two hashes of the same entry, or a master that quarantines itself |
-//! | a disk | has less room than the scenario says, unless the scenario took it |
-//! | an undo | is not acknowledged |
-//! | the operator | says so |
+//! The guard is pure. It receives the drill's notes and the current time, and yields the first
+//! reason to abort. A drill is aborted if:
+//!
+//! - Too many test operations keep failing during recovery, by the scenario's share and duration.
+//! - No write is acknowledged for more than twice the objective.
+//! - Fewer than a majority of voters are healthy for three seconds, unless that is the scenario.
+//! - Two masters report different state hashes for one log index, or a master quarantines itself.
+//! - A disk has less free space than the scenario allows, unless the scenario fills that disk.
+//! - An undo is not acknowledged.
+//! - The operator interrupts the drill.
 
 use crate::note::{MemberSeen, Note, Phase};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-/// Why a drill was broken off.
+/// The reason why a drill was aborted.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Reason {
-    /// Too many errors.
+    /// Too many of the drill's test writes and reads kept failing after the faults were undone.
     #[error(
         "{percent} % of the canary operations failed over {seconds} s, more than {most} %, \
          with no fault in force"
     )]
     Errors {
-        /// How many, in hundredths.
+        /// The percentage of operations that failed.
         percent: u64,
-        /// For how long.
+        /// The time for which the limit was exceeded, in seconds.
         seconds: u64,
-        /// How many may.
+        /// The highest percentage that the scenario allows.
         most: u64,
     },
-    /// No writes.
+    /// No write was acknowledged for more than twice the scenario's objective.
     #[error(
         "no write was acknowledged for {gap_ms} ms, more than twice the objective of \
          {objective_ms} ms"
     )]
     WriteGap {
-        /// For how long.
+        /// The time since the last acknowledged write, in milliseconds.
         gap_ms: u64,
-        /// What was hoped for.
+        /// The longest pause in writes that the scenario expects, in milliseconds.
         objective_ms: u64,
     },
-    /// Too few voters.
-    #[error("{healthy} of {voters} voters are well (not: {}), a majority is {majority}", missing.join(", "))]
+    /// Fewer than a majority of the voters were healthy, because of a failure that the drill did
+    /// not cause.
+    #[error(
+        "{healthy} of {voters} voters are well (not: {}), a majority is {majority}",
+        missing.join(", ")
+    )]
     Quorum {
-        /// How many are well.
+        /// The number of healthy voters.
         healthy: usize,
-        /// How many there are.
+        /// The total number of voters.
         voters: usize,
-        /// How many it takes.
+        /// The number of voters that form a majority.
         majority: usize,
-        /// Who is not.
+        /// The names of the voters that are unreachable or taken down.
         missing: Vec<String>,
     },
-    /// Two states.
+    /// Two masters have different replicated state at the same log index.
     #[error("the states of {one} and {other} differ at entry {entry}")]
     Hashes {
-        /// One.
+        /// The master whose state hash was seen first.
         one: String,
-        /// The other.
+        /// The master that reported a different hash.
         other: String,
-        /// Where.
+        /// The log index at which the hashes differ.
         entry: u64,
     },
-    /// A master took itself out.
+    /// The named master quarantined itself, because its data may be corrupt.
     #[error("{0} quarantined itself")]
     Quarantine(String),
-    /// A disk.
+    /// A master's disk has too little free space.
     #[error("the disk of {master} has {percent} % of its reserve left, less than {least} %")]
     Room {
-        /// Whose.
+        /// The master whose disk is low on space.
         master: String,
-        /// How much.
+        /// The free space as a percentage of the reserve that the master must keep free.
         percent: u64,
-        /// How much there has to be.
+        /// The lowest percentage that the scenario allows.
         least: u64,
     },
-    /// Something could not be taken back.
+    /// A fault or change could not be undone. The string describes which.
     #[error("the undo was not acknowledged: {0}")]
     Undo(String),
-    /// A wish could not be carried out.
+    /// A step of the scenario could not be performed. The string names the step and the error.
     #[error("an action could not be performed: {0}")]
     Action(String),
-    /// It was not well to begin with.
+    /// The cluster was unhealthy before any fault was injected. The string describes the problem.
     #[error("the steady state did not hold: {0}")]
     Steady(String),
-    /// The operator interrupted it.
+    /// The operator interrupted the drill.
     #[error("the operator broke it off")]
     Operator,
 }
 
-/// What the guard holds a drill against.
+/// The limits beyond which the guard aborts a drill.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Limits {
-    /// Longest time without a write, in milliseconds.
+    /// The objective for the longest pause in writes, in milliseconds. The drill is aborted at
+    /// twice this value.
     pub write_gap_ms: u64,
-    /// Errors, in hundredths.
+    /// The highest percentage of test writes and reads that may fail during recovery.
     pub error_percent: u64,
-    /// For how long, in seconds.
+    /// The number of seconds for which `error_percent` must be exceeded to abort the drill.
     pub error_s: u64,
-    /// Room on a disk, in hundredths of its reserve.
+    /// The minimum free space on a master's disk, as a percentage of its reserve.
     pub free_space_percent_min: u64,
-    /// Whether the quorum is what is taken.
+    /// Whether the scenario breaks the quorum on purpose, so that this is no reason to abort.
     pub below_quorum: bool,
-    /// Masters whose disks are taken on purpose.
+    /// The masters whose disks the scenario fills on purpose. Their free space is not checked.
     pub disks: BTreeSet<String>,
 }
 
-/// Follows a drill.
+/// A state machine that follows a drill's notes and decides whether the drill must be aborted.
 #[derive(Debug)]
 pub struct Guard {
     limits: Limits,
     phase: Option<Phase>,
-    /// When operations ended, and whether well, as far back as errors are counted.
+    /// The end time (in milliseconds) and success of each test write and read in the last second.
     ends: VecDeque<(u64, bool)>,
-    /// Since when the share of errors is exceeded.
+    /// The time since which the error rate has been above its limit, if it is.
     failing_since: Option<u64>,
+    /// The time of the last acknowledged write, in milliseconds since the drill began.
     last_write: Option<u64>,
-    /// Since when a majority is missing.
+    /// The time since which fewer than a majority of voters have been healthy, if that is so.
     short_since: Option<u64>,
-    /// The newest sight of every master by each other one, and when.
+    /// Each master's latest view of all members, with the time at which it was reported.
     members: BTreeMap<String, (u64, BTreeMap<String, MemberSeen>)>,
+    /// The first state hash that was reported for each log index, as the master's name and the
+    /// hash.
     hashes: BTreeMap<u64, (String, String)>,
     reason: Option<Reason>,
 }
 
-/// Hashes that are kept to compare: more than a minute of them.
+/// The number of state hashes that are kept for comparison, which covers more than a minute.
 const HASHES_MAX: usize = 4096;
 
-/// How long a majority must have been missing, in milliseconds: one late answer on a busy machine
-/// is no outage.
+/// The time for which a majority of voters must be missing to abort the drill, in milliseconds. One
+/// late response on a busy machine is not an outage.
 const SHORT_MS: u64 = 3_000;
 
-/// A sight that is older than this says nothing any more, in milliseconds.
+/// The age in milliseconds after which a master's view of the members is ignored.
 const SIGHT_MS: u64 = 5_000;
 
 impl Guard {
-    /// A guard that has seen nothing.
+    /// Creates a guard that enforces `limits` and has seen no notes yet.
     pub fn new(limits: Limits) -> Self {
         Self {
             limits,
@@ -150,24 +159,28 @@ impl Guard {
         }
     }
 
-    /// Why the drill is to be broken off, from the first time on that there was a reason.
+    /// Returns the first reason that was found for aborting the drill, or `None` if the drill may
+    /// continue.
     pub fn reason(&self) -> Option<&Reason> {
         self.reason.as_ref()
     }
 
+    /// Records `reason` for aborting the drill, unless there is an earlier one.
     fn stop(&mut self, reason: Reason) {
         self.reason.get_or_insert(reason);
     }
 
-    /// The operator said so.
+    /// Aborts the drill because the operator interrupted it.
     pub fn handle_operator(&mut self) {
         self.stop(Reason::Operator);
     }
 
-    /// Takes in what was seen.
+    /// Updates the guard with a note. Aborts the drill at once if the note shows a quarantined
+    /// master, differing state hashes or low disk space.
     pub fn handle_note(&mut self, note: &Note) {
         match note {
             Note::Phase { phase, .. } => {
+                // Error rates are measured separately in each phase.
                 self.phase = Some(*phase);
                 self.ends.clear();
                 self.failing_since = None;
@@ -180,17 +193,15 @@ impl Guard {
             }
             Note::Read { ended_ms, end, .. } => self.ends.push_back((*ended_ms, end.is_done())),
             Note::Status { at_ms, by, members, .. } => {
-                if let Some(name) =
-                    members.iter().find(|(_, seen)| seen.quarantined).map(|(name, _)| name.clone())
-                {
-                    self.stop(Reason::Quarantine(name));
+                if let Some((name, _)) = members.iter().find(|(_, member)| member.quarantined) {
+                    self.stop(Reason::Quarantine(name.clone()));
                 }
                 self.members.insert(by.clone(), (*at_ms, members.clone()));
             }
             Note::Hash { master, entry, hash, .. } => match self.hashes.get(entry) {
-                Some((other, known)) if known != hash => {
+                Some((first_master, first_hash)) if first_hash != hash => {
                     self.stop(Reason::Hashes {
-                        one: other.clone(),
+                        one: first_master.clone(),
                         other: master.clone(),
                         entry: *entry,
                     });
@@ -223,9 +234,10 @@ impl Guard {
         }
     }
 
-    /// Looks at what time alone decides. `gone` are the masters that the drill itself has taken
-    /// away at the moment.
-    pub fn handle_time(&mut self, now_ms: u64, gone: &BTreeSet<String>) {
+    /// Checks the limits that depend on time: the pause in writes, the error rate and the number of
+    /// healthy voters. `now_ms` is the time since the drill began, and `downed` are the masters
+    /// that the drill itself has currently taken down.
+    pub fn handle_time(&mut self, now_ms: u64, downed: &BTreeSet<String>) {
         if !matches!(self.phase, Some(Phase::Injection | Phase::Undo | Phase::Recovery)) {
             return;
         }
@@ -233,10 +245,11 @@ impl Guard {
         self.look_at_writes(now_ms);
         self.look_at_errors(now_ms);
         if self.phase == Some(Phase::Injection) && !self.limits.below_quorum {
-            self.look_at_voters(now_ms, gone);
+            self.look_at_voters(now_ms, downed);
         }
     }
 
+    /// Aborts the drill if no write has been acknowledged for more than twice the objective.
     fn look_at_writes(&mut self, now_ms: u64) {
         let objective_ms = self.limits.write_gap_ms;
         let gap_ms = now_ms.saturating_sub(self.last_write.unwrap_or(0));
@@ -245,9 +258,13 @@ impl Guard {
         }
     }
 
-    /// Errors count while no fault is in force: there they are the point.
+    /// Aborts the drill if the share of failed test operations stays above its limit for the
+    /// configured time. Errors count only in the recovery phase, because they are expected while
+    /// faults are active.
     fn look_at_errors(&mut self, now_ms: u64) {
         let window_ms = self.limits.error_s.saturating_mul(1_000);
+
+        // The error rate is computed over the last second.
         while self.ends.front().is_some_and(|(at, _)| at.saturating_add(1_000) < now_ms) {
             self.ends.pop_front();
         }
@@ -256,7 +273,7 @@ impl Guard {
             return;
         }
 
-        let failed = self.ends.iter().filter(|(_, well)| !well).count() as u64;
+        let failed = self.ends.iter().filter(|(_, succeeded)| !succeeded).count() as u64;
         let percent = failed * 100 / self.ends.len() as u64;
         if percent <= self.limits.error_percent {
             self.failing_since = None;
@@ -271,25 +288,30 @@ impl Guard {
         }
     }
 
-    /// Of what the others see, the best counts: a master that is cut off sees no peer.
-    fn look_at_voters(&mut self, now_ms: u64, gone: &BTreeSet<String>) {
+    /// Aborts the drill if fewer than a majority of voters stay healthy because of a failure that
+    /// the drill did not cause. `downed` are the masters that the drill has taken down.
+    fn look_at_voters(&mut self, now_ms: u64, downed: &BTreeSet<String>) {
+        // Use the recent view with the most reachable voters, because a master that is cut off
+        // reports all others as unreachable.
         let fresh = self.members.values().filter(|(at, _)| at.saturating_add(SIGHT_MS) >= now_ms);
         let best = fresh.max_by_key(|(_, members)| {
-            members.values().filter(|seen| seen.votes && seen.reachable).count()
+            members.values().filter(|member| member.votes && member.reachable).count()
         });
         let Some((_, members)) = best else { return };
-        let voters: Vec<_> = members.iter().filter(|(_, seen)| seen.votes).collect();
+
+        let voters: Vec<_> = members.iter().filter(|(_, member)| member.votes).collect();
         let missing: Vec<String> = voters
             .iter()
-            .filter(|(name, seen)| !seen.reachable || gone.contains(*name))
+            .filter(|(name, member)| !member.reachable || downed.contains(*name))
             .map(|(name, _)| (*name).clone())
             .collect();
-        let all = voters.len();
+        let voter_count = voters.len();
         let majority = voters.len() / 2 + 1;
 
-        // What the drill took away was planned for. What fails beside it is what this looks for.
-        let unplanned = missing.iter().any(|name| !gone.contains(name));
-        let healthy = all - missing.len();
+        // Masters that the drill took down are part of the plan. Only an additional failure is a
+        // reason to abort.
+        let unplanned = missing.iter().any(|name| !downed.contains(name));
+        let healthy = voter_count - missing.len();
         if healthy >= majority || !unplanned {
             self.short_since = None;
             return;
@@ -297,7 +319,7 @@ impl Guard {
 
         let since = *self.short_since.get_or_insert(now_ms);
         if now_ms.saturating_sub(since) >= SHORT_MS {
-            self.stop(Reason::Quorum { healthy, voters: all, majority, missing });
+            self.stop(Reason::Quorum { healthy, voters: voter_count, majority, missing });
         }
     }
 }

@@ -1,8 +1,9 @@
-//! What breaks a drill off, and what does not.
+//! Tests the conditions under which the guard aborts a drill.
 
 use super::*;
 use crate::note::End;
 
+/// Returns a guard in the injection phase, for a scenario that fills the disk of m3.
 fn guard(below_quorum: bool) -> Guard {
     let mut guard = Guard::new(Limits {
         write_gap_ms: 4_000,
@@ -17,18 +18,21 @@ fn guard(below_quorum: bool) -> Guard {
     guard
 }
 
-fn write(at: u64, well: bool) -> Note {
-    let end = if well { End::Done } else { End::Refused("no quorum".into()) };
+/// Returns the note of a test write at time `at` that was acknowledged or refused.
+fn write(at: u64, succeeded: bool) -> Note {
+    let end = if succeeded { End::Done } else { End::Refused("no quorum".into()) };
     Note::Write {
         master: "m1".into(),
         began_ms: at,
         ended_ms: at,
         value: at,
         end,
-        entry: well.then_some(at),
+        entry: succeeded.then_some(at),
     }
 }
 
+/// Returns the note of a status in which the master `by` reaches only the `reachable` ones of three
+/// voters.
 fn status(at_ms: u64, by: &str, reachable: &[&str]) -> Note {
     let seen = |name: &&str| {
         let seen = MemberSeen {
@@ -65,6 +69,8 @@ fn writes_may_stand_still_for_twice_the_objective_and_no_longer() {
 #[test]
 fn errors_count_in_recovery_when_they_go_on() {
     let mut guard = guard(false);
+
+    // Every second write fails throughout this test. During injection that is tolerated.
     for at in (0..20_000).step_by(100) {
         guard.handle_note(&write(at, at % 200 == 0));
         guard.handle_time(at, &gone(&["m1"]));
@@ -76,6 +82,7 @@ fn errors_count_in_recovery_when_they_go_on() {
         "half of the operations fail while a fault is there: that is the point"
     );
 
+    // During recovery it is tolerated for less than ten seconds, and then aborts the drill.
     guard.handle_note(&Note::Phase { at_ms: 20_000, phase: Phase::Recovery });
     for at in (20_000..29_900).step_by(100) {
         guard.handle_note(&write(at, at % 200 == 0));
@@ -97,8 +104,8 @@ fn errors_count_in_recovery_when_they_go_on() {
 
 #[test]
 fn a_burst_of_errors_that_ends_breaks_nothing_off() {
-    let read = |at: u64, well: bool| {
-        let end = if well { End::Done } else { End::Unknown("silent".into()) };
+    let read = |at: u64, succeeded: bool| {
+        let end = if succeeded { End::Done } else { End::Unknown("silent".into()) };
         Note::Read { master: "m2".into(), began_ms: at, ended_ms: at, value: 0, end }
     };
     let mut guard = guard(false);
@@ -121,11 +128,12 @@ fn a_voter_that_fails_beside_the_one_that_was_taken_ends_it() {
     guard.handle_time(1_000, &gone(&["m1"]));
     assert_eq!(guard.reason(), None, "the one that was taken was planned for");
 
-    // A master that is cut off sees only itself: that says nothing of the others.
+    // A master that is cut off reaches only itself, which reveals nothing about the others.
     guard.handle_note(&status(1_100, "m1", &["m1"]));
     guard.handle_time(1_100, &gone(&["m1"]));
     assert_eq!(guard.reason(), None);
 
+    // Now m3 fails too. The guard aborts once that has lasted for three seconds.
     guard.handle_note(&status(1_200, "m2", &["m2"]));
     guard.handle_time(1_200, &gone(&["m1"]));
     assert_eq!(guard.reason(), None, "one late answer is no outage");
@@ -138,14 +146,16 @@ fn a_voter_that_fails_beside_the_one_that_was_taken_ends_it() {
     };
 
     assert_eq!(missing, &["m1", "m3"]);
-    let mut wanted = self::guard(true);
-    wanted.handle_note(&write(900, true));
+
+    // The same failures do not abort a scenario that breaks the quorum on purpose.
+    let mut tolerant_guard = self::guard(true);
+    tolerant_guard.handle_note(&write(900, true));
     for at in [1_200, 4_200] {
-        wanted.handle_note(&status(at, "m2", &["m2"]));
-        wanted.handle_time(at, &gone(&["m1"]));
+        tolerant_guard.handle_note(&status(at, "m2", &["m2"]));
+        tolerant_guard.handle_time(at, &gone(&["m1"]));
     }
 
-    assert_eq!(wanted.reason(), None, "the loss of the quorum is the scenario");
+    assert_eq!(tolerant_guard.reason(), None, "the loss of the quorum is the scenario");
 }
 
 #[test]
@@ -157,6 +167,7 @@ fn states_that_differ_and_masters_that_doubt_themselves_end_it() {
         hash: hash.into(),
     };
 
+    // Hashes are compared only if they belong to the same log index.
     let mut guard = guard(true);
     guard.handle_note(&hash("m1", 7, "aa"));
     guard.handle_note(&hash("m2", 8, "bb"));
@@ -169,6 +180,7 @@ fn states_that_differ_and_masters_that_doubt_themselves_end_it() {
         Some(&Reason::Hashes { one: "m1".into(), other: "m3".into(), entry: 7 })
     );
 
+    // A quarantined member in any master's status aborts the drill too.
     let mut guard = self::guard(true);
     let Note::Status { mut members, .. } = status(1, "m1", &["m1"]) else { panic!() };
     members.insert(
@@ -190,13 +202,14 @@ fn states_that_differ_and_masters_that_doubt_themselves_end_it() {
 
 #[test]
 fn a_disk_ends_it_unless_the_scenario_took_it() {
-    let room = |master: &str, percent| Note::Room { at_ms: 1, master: master.into(), percent };
+    let free_space =
+        |master: &str, percent| Note::Room { at_ms: 1, master: master.into(), percent };
     let mut guard = guard(false);
-    guard.handle_note(&room("m3", 7));
-    guard.handle_note(&room("m1", 100));
+    guard.handle_note(&free_space("m3", 7));
+    guard.handle_note(&free_space("m1", 100));
     assert_eq!(guard.reason(), None);
 
-    guard.handle_note(&room("m1", 99));
+    guard.handle_note(&free_space("m1", 99));
     assert_eq!(
         guard.reason(),
         Some(&Reason::Room { master: "m1".into(), percent: 99, least: 100 })
@@ -213,7 +226,7 @@ fn every_reason_says_what_and_how_much() {
     };
 
     let hashes = Reason::Hashes { one: "m1".into(), other: "m3".into(), entry: 7 };
-    for (reason, words) in [
+    for (reason, expected) in [
         (
             Reason::WriteGap { gap_ms: 9, objective_ms: 4 },
             "no write was acknowledged for 9 ms, more than twice the objective of 4 ms",
@@ -225,7 +238,7 @@ fn every_reason_says_what_and_how_much() {
         (Reason::Steady("m2 is silent".into()), "the steady state did not hold: m2 is silent"),
         (Reason::Operator, "the operator broke it off"),
     ] {
-        let said = reason.to_string();
-        assert!(said.contains(words), "{said}");
+        let message = reason.to_string();
+        assert!(message.contains(expected), "{message}");
     }
 }

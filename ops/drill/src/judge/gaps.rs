@@ -1,56 +1,74 @@
-//! The length of outages. Pure.
+//! Computes the length of a drill's outages from its notes. This module is pure, and all times are
+//! milliseconds since the drill began.
 
 use super::Recovery;
 use crate::note::Note;
 use saltern_lab::measure::longest_gap;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The longest time between two acknowledgements that is not over before `strike`, over all masters
-/// and for each.
-pub(super) fn write_gaps(notes: &[Note], strike: u64, end: u64) -> (u64, BTreeMap<String, u64>) {
-    let mut all: Vec<u64> = Vec::new();
-    let mut each: BTreeMap<String, Vec<u64>> = BTreeMap::new();
+/// Returns the longest pause between acknowledged writes, first across all masters and then for
+/// each master. All times are in milliseconds.
+///
+/// Only pauses that end after the first fault at `start_ms` count. A pause that is still going on
+/// counts until `end_ms`.
+pub(super) fn write_gaps(
+    notes: &[Note],
+    start_ms: u64,
+    end_ms: u64,
+) -> (u64, BTreeMap<String, u64>) {
+    let mut all_times: Vec<u64> = Vec::new();
+    let mut times_by_master: BTreeMap<String, Vec<u64>> = BTreeMap::new();
     for note in notes {
         if let Note::Write { master, ended_ms, end, .. } = note {
-            let times = each.entry(master.clone()).or_default();
+            let times = times_by_master.entry(master.clone()).or_default();
             if end.is_done() {
                 times.push(*ended_ms);
-                all.push(*ended_ms);
+                all_times.push(*ended_ms);
             }
         }
     }
 
     let longest = |mut times: Vec<u64>| {
-        times.retain(|time| *time <= end);
+        times.retain(|time| *time <= end_ms);
         times.sort_unstable();
-        let first = times.iter().rposition(|time| *time <= strike).unwrap_or(0);
-        let before =
-            if times.first().is_none_or(|time| *time > strike) { vec![strike] } else { Vec::new() };
-        let moments: Vec<u64> = before
-            .into_iter()
-            .chain(times[first.min(times.len())..].iter().copied())
-            .chain([end.max(strike)])
-            .collect();
+
+        // Begin at the last write before the fault, or at the fault itself if there was none.
+        let mut moments: Vec<u64> = Vec::new();
+        match times.iter().rposition(|time| *time <= start_ms) {
+            Some(last_before_fault) => moments.extend(&times[last_before_fault..]),
+            None => {
+                moments.push(start_ms);
+                moments.extend(&times);
+            }
+        }
+        moments.push(end_ms.max(start_ms));
         longest_gap(&moments).unwrap_or(0)
     };
 
-    (longest(all), each.into_iter().map(|(master, times)| (master, longest(times))).collect())
+    (
+        longest(all_times),
+        times_by_master.into_iter().map(|(master, times)| (master, longest(times))).collect(),
+    )
 }
 
-/// How long each minion that was with struck masters only had none that works, who has none still,
-/// and when the last one was back. One that stayed with a struck master had none that works until
-/// the last fault was over.
+/// Measures the outage of the minions that were connected only to `faulted_masters` when the faults
+/// began at `start_ms`. A minion that stayed connected to such a master counts as out of service
+/// until the last fault ended.
+///
+/// Returns the sorted outage times in milliseconds, the minions that had no master at `end_ms`, and
+/// the longest outage. The last is `None` if a minion is still missing or none was affected.
 pub(super) fn minion_gaps(
     notes: &[Note],
-    strike: u64,
-    end: u64,
-    struck: &BTreeSet<String>,
+    start_ms: u64,
+    end_ms: u64,
+    faulted_masters: &BTreeSet<String>,
 ) -> (Vec<u64>, Vec<String>, Option<u64>) {
+    // Collect the connections and disconnections as (time, minion, master, connected), by time.
     let mut moves: Vec<(u64, &str, &str, bool)> = notes
         .iter()
         .filter_map(|note| {
             let Note::Moved { at_ms, minion, master, attached } = note else { return None };
-            (*at_ms <= end).then_some((*at_ms, minion.as_str(), master.as_str(), *attached))
+            (*at_ms <= end_ms).then_some((*at_ms, minion.as_str(), master.as_str(), *attached))
         })
         .collect();
     moves.sort_by_key(|(at, ..)| *at);
@@ -58,84 +76,101 @@ pub(super) fn minion_gaps(
         notes.iter().any(|note| matches!(note, Note::Revoked { minion, .. } if minion == wanted))
     };
 
-    let whereabouts = |upto: u64| {
-        let mut with: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
-        for (_, minion, master, attached) in moves.iter().filter(|(at, ..)| *at <= upto) {
-            let masters = with.entry(minion).or_default();
+    // Replays the moves to find the masters that each minion was connected to at a given time.
+    let connections_at = |time_ms: u64| {
+        let mut connections: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
+        for (_, minion, master, attached) in moves.iter().filter(|(at, ..)| *at <= time_ms) {
+            let masters = connections.entry(minion).or_default();
             if *attached {
                 masters.insert(master);
             } else {
                 masters.remove(master);
             }
         }
-        with
+        connections
     };
 
-    let before = whereabouts(strike);
-    let after = whereabouts(end);
+    let before = connections_at(start_ms);
+    let after = connections_at(end_ms);
+
+    // A revoked minion is disconnected on purpose, so it does not count.
     let orphans = before.iter().filter(|(minion, masters)| {
         !masters.is_empty()
-            && masters.iter().all(|master| struck.contains(*master))
+            && masters.iter().all(|master| faulted_masters.contains(*master))
             && !is_revoked(minion)
     });
-    let over = notes.iter().filter_map(|note| {
+
+    let fault_ends = notes.iter().filter_map(|note| {
         let Note::Fault { to_ms, .. } = note else { return None };
         *to_ms
     });
+    let faults_end = fault_ends.max().unwrap_or(start_ms);
 
-    let over = over.max().unwrap_or(strike);
+    // An outage ends with the minion's first new connection. Without one, it ends with the
+    // faults if the minion still has its old connection.
     let mut gaps = Vec::new();
     let mut missing = Vec::new();
     for (minion, _) in orphans {
-        let back = moves
+        let reconnection = moves
             .iter()
-            .find(|(at, other, _, attached)| *at > strike && other == minion && *attached);
-        match back {
-            Some((at, ..)) => gaps.push(at - strike),
+            .find(|(at, other, _, attached)| *at > start_ms && other == minion && *attached);
+        match reconnection {
+            Some((at, ..)) => gaps.push(at - start_ms),
             None if after.get(minion).is_some_and(|masters| !masters.is_empty()) => {
-                gaps.push(over - strike)
+                gaps.push(faults_end - start_ms)
             }
             None => missing.push((*minion).to_owned()),
         }
     }
 
     gaps.sort_unstable();
-    let last = if missing.is_empty() { gaps.last().copied() } else { None };
-    (gaps, missing, last)
+    let longest = if missing.is_empty() { gaps.last().copied() } else { None };
+    (gaps, missing, longest)
 }
 
-/// The parts of the recovery, if the leader of before the strike was replaced.
-pub(super) fn recovery(notes: &[Note], strike: u64) -> Recovery {
-    let mut seen: Vec<(u64, &str, Option<&str>, bool, u64)> = notes
+/// Measures the time from the first fault at `start_ms` until the loss of the leader was detected,
+/// a new leader was elected, and a write succeeded. All fields are `None` if the leader did not
+/// change. The caller fills in `minions_back_ms`.
+pub(super) fn recovery(notes: &[Note], start_ms: u64) -> Recovery {
+    // Collect the statuses as (time, reporting master, leader, quorum, term), sorted by time.
+    let mut statuses: Vec<(u64, &str, Option<&str>, bool, u64)> = notes
         .iter()
         .filter_map(|note| {
             let Note::Status { at_ms, by, leader, quorum, term, .. } = note else { return None };
             Some((*at_ms, by.as_str(), leader.as_deref(), *quorum, *term))
         })
         .collect();
-    seen.sort_unstable_by_key(|(at, ..)| *at);
-    let former = seen
+    statuses.sort_unstable_by_key(|(at, ..)| *at);
+
+    // Find the leader and term just before the fault.
+    let old_leader = statuses
         .iter()
         .rev()
-        .find(|(at, ..)| *at <= strike)
+        .find(|(at, ..)| *at <= start_ms)
         .and_then(|(_, _, leader, _, term)| Some(((*leader)?, *term)));
-    let Some((former, term)) = former else { return Recovery::default() };
-    let others = || seen.iter().filter(|(at, by, ..)| *at > strike && *by != former);
-    let elected = others().find(|(_, _, leader, quorum, t)| {
-        *quorum && *t > term && leader.is_some_and(|leader| leader != former)
+    let Some((old_leader, term)) = old_leader else { return Recovery::default() };
+
+    // Ignore the old leader's own statuses, since it may not have noticed its replacement.
+    let later_statuses =
+        || statuses.iter().filter(|(at, by, ..)| *at > start_ms && *by != old_leader);
+    let elected = later_statuses().find(|(_, _, leader, quorum, status_term)| {
+        *quorum && *status_term > term && leader.is_some_and(|leader| leader != old_leader)
     });
     let Some((elected, ..)) = elected else { return Recovery::default() };
-    let detected =
-        others().find(|(_, _, leader, quorum, t)| *leader != Some(former) || !quorum || *t > term);
+
+    // Detection is the first status with another leader, no quorum or a newer term.
+    let detected = later_statuses().find(|(_, _, leader, quorum, status_term)| {
+        *leader != Some(old_leader) || !quorum || *status_term > term
+    });
     let first_write = notes.iter().filter_map(|note| {
         let Note::Write { began_ms, ended_ms, end, .. } = note else { return None };
-        (end.is_done() && *began_ms >= strike && *ended_ms >= *elected).then_some(*ended_ms)
+        (end.is_done() && *began_ms >= start_ms && *ended_ms >= *elected).then_some(*ended_ms)
     });
 
     Recovery {
-        detect_ms: detected.map(|(at, ..)| at - strike),
-        elect_ms: Some(elected - strike),
-        first_write_ms: first_write.min().map(|at| at - strike),
+        detect_ms: detected.map(|(at, ..)| at - start_ms),
+        elect_ms: Some(elected - start_ms),
+        first_write_ms: first_write.min().map(|at| at - start_ms),
         minions_back_ms: None,
     }
 }

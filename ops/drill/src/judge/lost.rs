@@ -1,10 +1,11 @@
-//! What was acknowledged and is not there, and what ran twice. Pure.
+//! Finds writes, jobs and returns that were acknowledged but lost, and jobs that ran more than
+//! once. This module is pure.
 
 use super::{Counts, EXAMPLES_MAX};
 use crate::note::{End, JobKind, Note};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// How many there are of something, and the first of them.
+/// A count of problems of one kind, with descriptions of the first few for the report.
 #[derive(Default)]
 pub(super) struct Examples {
     count: u64,
@@ -12,27 +13,34 @@ pub(super) struct Examples {
 }
 
 impl Examples {
-    fn add(&mut self, what: String) {
+    /// Counts one more problem, and keeps its description if there are not enough examples yet.
+    fn add(&mut self, description: String) {
         self.count += 1;
         if self.shown.len() < EXAMPLES_MAX {
-            self.shown.push(what);
+            self.shown.push(description);
         }
     }
 
+    /// Returns the number of problems and the descriptions that were kept.
     pub(super) fn told(self) -> (u64, Vec<String>) {
         (self.count, self.shown)
     }
 }
 
-/// A write that was acknowledged: value, entry, when it was asked for and answered.
+/// An acknowledged test write. Its times are milliseconds since the drill began.
 #[derive(Clone, Copy)]
 struct Acked {
     value: u64,
+    /// The index of the write's log entry.
     entry: u64,
+    /// The time at which the write was sent.
     began: u64,
+    /// The time at which the write was acknowledged.
     ended: u64,
 }
 
+/// Adds to `lost` all evidence that an acknowledged test write was lost: two writes with the same
+/// log index, a later write with a lower index, or a stale consistent read.
 pub(super) fn lost_writes(notes: &[Note], lost: &mut Examples) {
     let mut acked: Vec<Acked> = notes
         .iter()
@@ -40,15 +48,19 @@ pub(super) fn lost_writes(notes: &[Note], lost: &mut Examples) {
             let Note::Write { began_ms, ended_ms, value, entry, end, .. } = note else {
                 return None;
             };
-            let entry = entry.filter(|_| end.is_done())?;
+            if !end.is_done() {
+                return None;
+            }
+            let entry = (*entry)?;
             Some(Acked { value: *value, entry, began: *began_ms, ended: *ended_ms })
         })
         .collect();
     acked.sort_unstable_by_key(|write| write.ended);
 
-    let mut owners: BTreeMap<u64, u64> = BTreeMap::new();
+    // No two writes may have the same log index.
+    let mut value_by_entry: BTreeMap<u64, u64> = BTreeMap::new();
     for write in &acked {
-        if let Some(other) = owners.insert(write.entry, write.value) {
+        if let Some(other) = value_by_entry.insert(write.entry, write.value) {
             lost.add(format!(
                 "the writes {other} and {} were both acknowledged at entry {}",
                 write.value, write.entry
@@ -56,23 +68,28 @@ pub(super) fn lost_writes(notes: &[Note], lost: &mut Examples) {
         }
     }
 
-    // Entries rise in real time: a write that began after another was acknowledged has a later one.
+    // A write that began after another was acknowledged must have a higher log index. Go through
+    // the writes by start time, and track the highest index acknowledged before each began.
     let mut by_begin = acked.clone();
     by_begin.sort_unstable_by_key(|write| write.began);
 
-    let mut place: usize = 0;
-    let mut newest: Option<Acked> = None;
+    let mut next_acked: usize = 0;
+    let mut highest: Option<Acked> = None;
     for write in &by_begin {
-        while let Some(before) = acked.get(place).filter(|before| before.ended < write.began) {
-            newest = Some(newest.filter(|newest| newest.entry >= before.entry).unwrap_or(*before));
-            place += 1;
+        while let Some(earlier) =
+            acked.get(next_acked).filter(|earlier| earlier.ended < write.began)
+        {
+            if highest.is_none_or(|highest| highest.entry < earlier.entry) {
+                highest = Some(*earlier);
+            }
+            next_acked += 1;
         }
 
-        if let Some(newest) = newest.filter(|newest| newest.entry > write.entry) {
+        if let Some(highest) = highest.filter(|highest| highest.entry > write.entry) {
             lost.add(format!(
                 "the write {} was acknowledged at entry {}, and the later write {} at entry {}: \
                  the log went back",
-                newest.value, newest.entry, write.value, write.entry
+                highest.value, highest.entry, write.value, write.entry
             ));
         }
     }
@@ -80,14 +97,18 @@ pub(super) fn lost_writes(notes: &[Note], lost: &mut Examples) {
     stale_reads(notes, &acked, lost);
 }
 
-/// A confirmed read does not show a write that was over before another one began which was
-/// acknowledged before the read. Entries do not tell: a write that was carried to a second leader
-/// has the entry of the second time, and took effect at the first.
+/// Adds every stale consistent read to `lost`. `acked` must be sorted by the time of
+/// acknowledgement.
+///
+/// A read is stale if it returns the value of write A, although a write B began after A was
+/// acknowledged and was itself acknowledged before the read began. The check compares times instead
+/// of log indexes. A write that was forwarded again to a new leader reports the index of its second
+/// entry, but took effect at the first.
 fn stale_reads(notes: &[Note], acked: &[Acked], lost: &mut Examples) {
-    let ended_of: BTreeMap<u64, u64> =
+    let ack_time_by_value: BTreeMap<u64, u64> =
         acked.iter().map(|write| (write.value, write.ended)).collect();
 
-    let unknown: BTreeSet<u64> = notes
+    let unacknowledged: BTreeSet<u64> = notes
         .iter()
         .filter_map(|note| {
             let Note::Write { value, end, .. } = note else { return None };
@@ -95,6 +116,7 @@ fn stale_reads(notes: &[Note], acked: &[Acked], lost: &mut Examples) {
         })
         .collect();
 
+    // Collect the successful reads as (start time, value, master), sorted by start time.
     let mut reads: Vec<(u64, u64, &String)> = notes
         .iter()
         .filter_map(|note| {
@@ -104,18 +126,24 @@ fn stale_reads(notes: &[Note], acked: &[Acked], lost: &mut Examples) {
         .collect();
     reads.sort_unstable();
 
-    let mut place: usize = 0;
+    // For each read, `newest` is the write that began last among those acknowledged before the
+    // read.
+    let mut next_acked: usize = 0;
     let mut newest: Option<Acked> = None;
     for (began, value, master) in reads {
-        while let Some(before) = acked.get(place).filter(|before| before.ended < began) {
-            newest = Some(newest.filter(|newest| newest.began >= before.began).unwrap_or(*before));
-            place += 1;
+        while let Some(earlier) = acked.get(next_acked).filter(|earlier| earlier.ended < began) {
+            if newest.is_none_or(|newest| newest.began < earlier.began) {
+                newest = Some(*earlier);
+            }
+            next_acked += 1;
         }
 
+        // A write that was never acknowledged may take effect at any time, so its value is never
+        // stale.
         let Some(newest) = newest else { continue };
-        let is_fresh = match ended_of.get(&value) {
+        let is_fresh = match ack_time_by_value.get(&value) {
             Some(ended) => *ended >= newest.began,
-            None => unknown.contains(&value),
+            None => unacknowledged.contains(&value),
         };
 
         if !is_fresh {
@@ -128,8 +156,11 @@ fn stale_reads(notes: &[Note], acked: &[Acked], lost: &mut Examples) {
     }
 }
 
-/// Compares what masters hold in the end with what was acknowledged and with what canaries noted
-/// down.
+/// Compares the acknowledged test jobs with the masters' final records and with the minions' own
+/// logs of executed jobs.
+///
+/// Adds lost jobs and returns to `lost`, repeated executions to `duplicated`, and everything that
+/// could not be checked to `unknown`. Returns the counts of jobs and returns.
 pub(super) fn lost_jobs(
     notes: &[Note],
     lost: &mut Examples,
@@ -137,18 +168,20 @@ pub(super) fn lost_jobs(
     unknown: &mut Vec<String>,
 ) -> Counts {
     let mut counts = Counts::default();
-    let mut ran: BTreeMap<(&str, &str), u64> = BTreeMap::new();
-    let mut has_notes: BTreeSet<&str> = BTreeSet::new();
+
+    // Index the minions' logs by minion and jid, and report jobs that ran more than once.
+    let mut executions: BTreeMap<(&str, &str), u64> = BTreeMap::new();
+    let mut minions_with_log: BTreeSet<&str> = BTreeSet::new();
     for note in notes {
         if let Note::Ran { minion, jobs, failed } = note {
-            if let Some(cause) = failed {
-                unknown.push(format!("the notes of {minion} could not be read: {cause}"));
+            if let Some(error) = failed {
+                unknown.push(format!("the notes of {minion} could not be read: {error}"));
                 continue;
             }
 
-            has_notes.insert(minion);
+            minions_with_log.insert(minion);
             for (jid, times) in jobs {
-                ran.insert((minion, jid), *times);
+                executions.insert((minion, jid), *times);
                 if *times > 1 {
                     duplicated.add(format!("{minion} ran the job {jid} {times} times"));
                 }
@@ -156,14 +189,17 @@ pub(super) fn lost_jobs(
         }
     }
 
-    type Told<'a> = (&'a str, bool, &'a [String], &'a [(String, String)]);
-    let mut truths: BTreeMap<&str, Vec<Told<'_>>> = BTreeMap::new();
+    // Group the masters' records by jid. A record is (master, whether it knows the job, minions
+    // that returned, missing minions with their reasons).
+    type Record<'a> = (&'a str, bool, &'a [String], &'a [(String, String)]);
+    let mut records_by_job: BTreeMap<&str, Vec<Record<'_>>> = BTreeMap::new();
     for note in notes {
         if let Note::Truth { jid, master, known, returned, missing } = note {
-            truths.entry(jid).or_default().push((master, *known, returned, missing));
+            records_by_job.entry(jid).or_default().push((master, *known, returned, missing));
         }
     }
 
+    // Check every acknowledged job, except those for a revoked minion, which must not return.
     for note in notes {
         let Note::Job { kind, jid: Some(jid), targeted, .. } = note else { continue };
         if *kind == JobKind::Revoked {
@@ -172,28 +208,30 @@ pub(super) fn lost_jobs(
 
         counts.jobs += 1;
         counts.returns_due += targeted.len() as u64;
-        let Some(told) = truths.get(jid.as_str()) else {
+        let Some(records) = records_by_job.get(jid.as_str()) else {
             unknown.push(format!("no master could be asked about the job {jid}"));
             continue;
         };
 
-        for (master, ..) in told.iter().filter(|(_, known, ..)| !known) {
+        for (master, ..) in records.iter().filter(|(_, known, ..)| !known) {
             lost.add(format!("the job {jid} was acknowledged, and {master} does not know it"));
         }
 
         for minion in targeted {
-            let returned = told
+            let returned = records
                 .iter()
                 .filter(|(_, known, ..)| *known)
                 .filter(|(_, _, returned, _)| returned.contains(minion));
 
-            let all = told.iter().filter(|(_, known, ..)| *known).count();
-            let with = returned.count();
-            if all > 0 && with == all {
+            let masters_with_job = records.iter().filter(|(_, known, ..)| *known).count();
+            let masters_with_return = returned.count();
+
+            // If all masters have the return, the minion's log must confirm that a marker job ran.
+            if masters_with_job > 0 && masters_with_return == masters_with_job {
                 counts.returned += 1;
                 if *kind == JobKind::Mark
-                    && has_notes.contains(minion.as_str())
-                    && !ran.contains_key(&(minion, jid))
+                    && minions_with_log.contains(minion.as_str())
+                    && !executions.contains_key(&(minion, jid))
                 {
                     lost.add(format!(
                         "{minion} returned the job {jid}, and has no note of having run it"
@@ -202,18 +240,21 @@ pub(super) fn lost_jobs(
                 continue;
             }
 
-            let why = told
+            // Otherwise the return is lost if some master has it or the minion ran the job.
+            let reason = records
                 .iter()
                 .flat_map(|(.., missing)| missing.iter())
                 .find(|(name, _)| name == minion);
 
-            let why = why.map_or("no reason is given", |(_, why)| why.as_str());
-            if with > 0 {
+            let reason = reason.map_or("no reason is given", |(_, reason)| reason.as_str());
+            if masters_with_return > 0 {
                 lost.add(format!(
-                    "{minion}'s return of the job {jid} is at some masters only: {why}"
+                    "{minion}'s return of the job {jid} is at some masters only: {reason}"
                 ));
-            } else if ran.contains_key(&(minion.as_str(), jid.as_str())) {
-                lost.add(format!("{minion} ran the job {jid}, and its return is not there: {why}"));
+            } else if executions.contains_key(&(minion.as_str(), jid.as_str())) {
+                lost.add(format!(
+                    "{minion} ran the job {jid}, and its return is not there: {reason}"
+                ));
             } else {
                 counts.not_run += 1;
             }
@@ -223,6 +264,7 @@ pub(super) fn lost_jobs(
     counts
 }
 
+/// Adds the numbers of test writes (by outcome) and of successful reads to `counts`.
 pub(super) fn count(notes: &[Note], counts: &mut Counts) {
     for note in notes {
         if let Note::Write { end, .. } = note {

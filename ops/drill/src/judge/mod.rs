@@ -1,14 +1,17 @@
-//! From a drill's notes to its verdict. Pure: the same notes always give the same verdict.
+//! Derives a drill's verdict from its notes. This module is pure, so the same notes always give the
+//! same verdict.
 //!
-//! **What counts as lost** is looked for, never assumed:
-//! - an acknowledged canary write, if another write has its log index, if a later write found the
-//!   log behind that index, or if a confirmed read that began later does not show it;
-//! - a job that was acknowledged and that a master does not know in the end;
-//! - a return: a canary ran the job (its own notes say so), and the truth does not have what it
-//!   returned.
+//! Data counts as lost only if the notes show evidence of the loss:
 //!
-//! **Doubled** is a job that a canary noted down more than once. Both come from two sides that do
-//! not know of each other: what the masters hold, and what the minions wrote on their own disks.
+//! - An acknowledged canary write (a test write) is lost if another write has the same log index,
+//!   if a later write has a lower index, or if a later consistent read does not reflect it.
+//! - An acknowledged job is lost if a master has no record of it at the end.
+//! - A return is lost if the minion's own log shows that it ran the job, but the masters have no
+//!   return from it.
+//!
+//! A job is duplicated if a minion's log shows that it ran more than once. The checks of jobs
+//! compare two independent sources: the masters' records, and the files that the minions wrote on
+//! their own disks.
 
 mod gaps;
 mod lost;
@@ -23,25 +26,25 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Examples of one kind that a report shows; the rest is counted.
+/// The maximum number of examples that a report shows for one kind of problem.
 const EXAMPLES_MAX: usize = 10;
 
-/// How it ended.
+/// The overall result of a drill.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Verdict {
     /// Every objective was met.
     Pass,
-    /// One was not.
+    /// An objective was missed, or a guarantee was violated.
     Missed,
-    /// A guardrail broke it off.
+    /// The drill was aborted by a safety limit, a failed step or the operator.
     Aborted,
-    /// Something could not be found out.
+    /// The result is inconclusive, because something could not be measured.
     Unknown,
 }
 
 impl Verdict {
-    /// The exit code.
+    /// Returns the exit code of `saltern drill run` for this verdict.
     pub fn exit_code(self) -> u8 {
         match self {
             Self::Pass => 0,
@@ -50,7 +53,7 @@ impl Verdict {
         }
     }
 
-    /// In a word.
+    /// Returns the verdict's name for display.
     pub fn name(self) -> &'static str {
         match self {
             Self::Pass => "pass",
@@ -61,158 +64,177 @@ impl Verdict {
     }
 }
 
-/// One objective and what was measured.
+/// One objective of a drill, with the value that was measured.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ObjectiveResult {
-    /// What, e.g. `write gap`.
+    /// The name of the objective, such as `write gap`.
     #[serde(alias = "what")]
     pub name: String,
-    /// What was hoped for, in words.
+    /// The target as text, such as `at most 2000 ms`.
     pub objective: String,
-    /// What was measured, in words.
+    /// The measured value as text.
     pub measured: String,
-    /// Whether it was met; nothing if that could not be found out.
+    /// Whether the objective was met. Null if it could not be measured.
     pub met: Option<bool>,
 }
 
-/// How the cluster came back after the first fault that struck its leader, in milliseconds from the
-/// fault on.
+/// The stages of the cluster's recovery from the loss of its leader. Each is given in milliseconds
+/// since the first fault, and is null if it was not observed.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Recovery {
-    /// Until no reachable master named the struck leader any more.
+    /// The time until another master first reported that the leader or the quorum was lost.
     pub detect_ms: Option<u64>,
-    /// Until another one was named.
+    /// The time until a master reported a new leader.
     pub elect_ms: Option<u64>,
-    /// Until a write that was asked for afterwards was acknowledged.
+    /// The time until a write was first acknowledged after the election. Only writes sent after the
+    /// fault count.
     pub first_write_ms: Option<u64>,
-    /// Until every minion of the struck masters was with a master again.
+    /// The time until every minion of the affected masters was connected to a master again.
     pub minions_back_ms: Option<u64>,
 }
 
-/// What was counted of operations.
+/// The numbers of test operations that a drill performed.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Counts {
-    /// Canary writes that were acknowledged.
+    /// The number of test writes that were acknowledged.
     pub writes: u64,
-    /// That were refused.
+    /// The number of test writes that were refused.
     pub writes_refused: u64,
-    /// Writes whose outcome is unknown.
+    /// The number of test writes whose outcome is unknown.
     pub writes_unknown: u64,
-    /// Confirmed reads.
+    /// The number of successful consistent reads.
     pub reads: u64,
-    /// Jobs that were acknowledged.
+    /// The number of test jobs that were acknowledged.
     pub jobs: u64,
-    /// Returns that were due for them.
+    /// The number of returns expected for these jobs, one per targeted minion.
     pub returns_due: u64,
-    /// Returns that the truth has.
+    /// The number of returns that the masters have stored.
     pub returned: u64,
-    /// Targets that neither ran the job nor returned, with a reason in the truth.
+    /// The number of expected returns that are missing because the minion never ran the job. These
+    /// do not count as lost.
     pub not_run: u64,
 }
 
-/// What a drill came to.
+/// The verdict of a drill and the measurements that it is based on.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Findings {
-    /// How it ended.
+    /// The overall result.
     pub verdict: Verdict,
-    /// Each objective.
+    /// The result for each objective of the scenario.
     #[serde(alias = "held")]
     pub objectives: Vec<ObjectiveResult>,
-    /// Longest time without an acknowledged write from the first action on, in milliseconds.
+    /// The longest time without an acknowledged write on any master since the first fault, in
+    /// milliseconds.
     pub write_gap_ms: u64,
-    /// The same for each master that was asked.
+    /// The longest time without an acknowledged write through each master, in milliseconds.
     pub write_gaps_ms: BTreeMap<String, u64>,
-    /// How long the minions of struck masters had no master.
+    /// The distribution of the time for which minions of the affected masters had no working
+    /// master, in milliseconds. Null if no such time was measured.
     pub minion_gaps_ms: Option<Spread>,
-    /// Those that never came back.
+    /// The minions of the affected masters that never reconnected.
     pub minions_missing: Vec<String>,
-    /// The parts of the recovery.
+    /// The time that each stage of the recovery took.
     pub recovery: Recovery,
-    /// Acknowledged things that are lost: how many, and examples.
+    /// The number of acknowledged writes, jobs and returns that were lost, and descriptions of the
+    /// first few.
     pub lost: (u64, Vec<String>),
-    /// Jobs that ran twice: how many, and examples.
+    /// The number of jobs that ran more than once on a minion, and descriptions of the first few.
     #[serde(alias = "doubled")]
     pub duplicated: (u64, Vec<String>),
-    /// Other promises that were broken.
+    /// Descriptions of other violated guarantees, such as masters whose data differs.
     #[serde(alias = "broken")]
     pub violations: Vec<String>,
-    /// How long a revoked key was served after its rejection was acknowledged, in milliseconds.
+    /// The longest time for which a minion was still served after the rejection of its key was
+    /// acknowledged, in milliseconds. Null if no key was revoked.
     pub revoked_ms: Option<u64>,
-    /// How long jobs took to come back whole.
+    /// The distribution of the time from submitting a `test.ping` until all its returns were seen,
+    /// in milliseconds.
     pub round_trip_ms: Option<Spread>,
-    /// What was counted.
+    /// The numbers of test operations that were performed.
     pub counts: Counts,
-    /// What could not be found out.
+    /// Descriptions of everything that could not be checked.
     pub unknown: Vec<String>,
 }
 
-/// Judges `notes`. `aborted` is the guard's reason; `struck` are the masters that lose their
-/// minions by the scenario.
+/// Evaluates a drill's `notes` against its `objectives`, and returns the measurements and the
+/// verdict.
+///
+/// `faulted_masters` are the masters whose minions the scenario forces to reconnect. `aborted` is
+/// the reason why the drill was aborted, if it was.
 pub fn judge(
     objectives: &Objectives,
     notes: &[Note],
-    struck: &BTreeSet<String>,
+    faulted_masters: &BTreeSet<String>,
     aborted: Option<&Reason>,
 ) -> Findings {
-    let begin_of = |wanted: Phase| {
+    let phase_start = |wanted: Phase| {
         notes.iter().find_map(|note| {
             let Note::Phase { at_ms, phase } = note else { return None };
             (*phase == wanted).then_some(*at_ms)
         })
     };
 
-    let strike_ms = begin_of(Phase::Injection);
-    let end_ms = begin_of(Phase::Tally);
-    let strike = strike_ms.unwrap_or(0);
-    let end = end_ms.unwrap_or_else(|| notes.iter().map(end_of).max().unwrap_or(0));
+    // Measure from the first fault to the tally. A drill that stopped early may lack either.
+    let injection_start = phase_start(Phase::Injection);
+    let tally_start = phase_start(Phase::Tally);
+    let start_ms = injection_start.unwrap_or(0);
+    let end = tally_start.unwrap_or_else(|| notes.iter().map(end_of).max().unwrap_or(0));
+
+    // Look for lost and duplicated operations.
     let mut lost = Examples::default();
     let mut duplicated = Examples::default();
     let mut unknown = Vec::new();
     lost_writes(notes, &mut lost);
     let mut counts = lost_jobs(notes, &mut lost, &mut duplicated, &mut unknown);
     count(notes, &mut counts);
-    let (write_gap_ms, write_gaps_ms) = write_gaps(notes, strike, end);
-    let (gaps, minions_missing, minions_back_ms) = minion_gaps(notes, strike, end, struck);
-    let (revoked_ms, mut broken) = revoked(notes);
-    broken.extend(differences(notes));
-    if strike_ms.is_some() && counts.writes == 0 {
+
+    // Measure the outages and collect other violations.
+    let (write_gap_ms, write_gaps_ms) = write_gaps(notes, start_ms, end);
+    let (reconnect_times, minions_missing, minions_back_ms) =
+        minion_gaps(notes, start_ms, end, faulted_masters);
+    let (revoked_ms, mut violations) = revoked(notes);
+    violations.extend(differences(notes));
+    if injection_start.is_some() && counts.writes == 0 {
         unknown.push("no canary write was ever acknowledged".into());
     }
 
-    let recovery = Recovery { minions_back_ms, ..recovery(notes, strike) };
+    let recovery = Recovery { minions_back_ms, ..recovery(notes, start_ms) };
     let mut findings = Findings {
         verdict: Verdict::Unknown,
         objectives: Vec::new(),
         write_gap_ms,
         write_gaps_ms,
-        minion_gaps_ms: Spread::of(&gaps),
+        minion_gaps_ms: Spread::of(&reconnect_times),
         minions_missing,
         recovery,
         lost: lost.told(),
         duplicated: duplicated.told(),
-        violations: broken,
+        violations: violations,
         revoked_ms,
         round_trip_ms: Spread::of(&round_trips(notes)),
         counts,
         unknown,
     };
 
-    findings.objectives = held(objectives, &findings, strike_ms.is_some());
-    findings.verdict = verdict(&findings, aborted, strike_ms.is_some() && end_ms.is_some());
+    findings.objectives = held(objectives, &findings, injection_start.is_some());
+    findings.verdict =
+        verdict(&findings, aborted, injection_start.is_some() && tally_start.is_some());
     findings
 }
 
-fn verdict(findings: &Findings, aborted: Option<&Reason>, is_whole: bool) -> Verdict {
-    let missed = findings.objectives.iter().any(|held| held.met == Some(false))
+/// Decides the verdict from the findings. `is_complete` is whether the drill reached both its
+/// injection phase and its tally.
+fn verdict(findings: &Findings, aborted: Option<&Reason>, is_complete: bool) -> Verdict {
+    let missed = findings.objectives.iter().any(|objective| objective.met == Some(false))
         || !findings.violations.is_empty();
     match aborted {
-        // What was lost is said first, however the drill ended.
+        // Lost or duplicated data takes precedence, even if the drill was aborted.
         _ if findings.lost.0 > 0 || findings.duplicated.0 > 0 => Verdict::Missed,
         Some(_) => Verdict::Aborted,
         None if missed => Verdict::Missed,
-        None if !is_whole
+        None if !is_complete
             || !findings.unknown.is_empty()
-            || findings.objectives.iter().any(|held| held.met.is_none()) =>
+            || findings.objectives.iter().any(|objective| objective.met.is_none()) =>
         {
             Verdict::Unknown
         }
@@ -220,16 +242,21 @@ fn verdict(findings: &Findings, aborted: Option<&Reason>, is_whole: bool) -> Ver
     }
 }
 
-fn held(objectives: &Objectives, findings: &Findings, was_struck: bool) -> Vec<ObjectiveResult> {
-    let known = |met: bool| was_struck.then_some(met);
-    let most = |what: &str, most: u64, measured: u64, unit: &str| ObjectiveResult {
-        name: what.into(),
-        objective: format!("at most {most}{unit}"),
+/// Compares each of the scenario's objectives with the measured value. If no fault was injected
+/// (`was_injected` is false), the objectives about faults count as not measured.
+fn held(objectives: &Objectives, findings: &Findings, was_injected: bool) -> Vec<ObjectiveResult> {
+    let if_injected = |met: bool| was_injected.then_some(met);
+    let at_most = |name: &str, limit: u64, measured: u64, unit: &str| ObjectiveResult {
+        name: name.into(),
+        objective: format!("at most {limit}{unit}"),
         measured: format!("{measured}{unit}"),
-        met: known(measured <= most),
+        met: if_injected(measured <= limit),
     };
 
-    let mut held = vec![most("write gap", objectives.write_gap_ms, findings.write_gap_ms, " ms")];
+    let mut results =
+        vec![at_most("write gap", objectives.write_gap_ms, findings.write_gap_ms, " ms")];
+
+    // A minion that never reconnected misses the objective, whatever the others' times are.
     if let Some(objective) = objectives.minion_gap_p99_ms {
         let missing = findings.minions_missing.len();
         let (measured, met) = match (missing, findings.minion_gaps_ms) {
@@ -241,16 +268,16 @@ fn held(objectives: &Objectives, findings: &Findings, was_struck: bool) -> Vec<O
         };
 
         let objective = format!("at most {objective} ms");
-        held.push(ObjectiveResult {
+        results.push(ObjectiveResult {
             name: "minion gap p99".into(),
             objective,
             measured,
-            met: met.and_then(known),
+            met: met.and_then(if_injected),
         });
     }
 
-    held.push(most("lost", objectives.lost, findings.lost.0, ""));
-    held.push(most("duplicated", objectives.duplicated, findings.duplicated.0, ""));
+    results.push(at_most("lost", objectives.lost, findings.lost.0, ""));
+    results.push(at_most("duplicated", objectives.duplicated, findings.duplicated.0, ""));
 
     if let Some(objective) = objectives.revoked_ms {
         let measured = findings
@@ -258,7 +285,7 @@ fn held(objectives: &Objectives, findings: &Findings, was_struck: bool) -> Vec<O
             .map_or_else(|| "no key was revoked".into(), |ms| format!("{ms} ms"));
         let met = findings.revoked_ms.map(|ms| ms <= objective);
         let objective = format!("at most {objective} ms");
-        held.push(ObjectiveResult {
+        results.push(ObjectiveResult {
             name: "a revoked key is served".into(),
             objective,
             measured,
@@ -266,10 +293,11 @@ fn held(objectives: &Objectives, findings: &Findings, was_struck: bool) -> Vec<O
         });
     }
 
-    held
+    results
 }
 
-/// When a note ends.
+/// Returns the latest time in `note`, in milliseconds since the drill began, or 0 if the note has
+/// no time.
 fn end_of(note: &Note) -> u64 {
     match note {
         Note::Phase { at_ms, .. }
@@ -290,67 +318,87 @@ fn end_of(note: &Note) -> u64 {
     }
 }
 
-/// How long a revoked key was served, and what a minion did that may do nothing.
+/// Evaluates the drill's key revocations. Returns the longest time for which a revoked minion was
+/// still served (in milliseconds, or `None` if no key was revoked), and a violation for each job
+/// that such a minion returned.
 fn revoked(notes: &[Note]) -> (Option<u64>, Vec<String>) {
     let mut longest = None;
-    let mut broken = Vec::new();
+    let mut violations = Vec::new();
     for note in notes {
         let Note::Revoked { at_ms, minion, until_ms } = note else { continue };
+
+        // Find the last time at which a master served the minion while its key was rejected.
         let until = until_ms.unwrap_or(u64::MAX);
         let served = notes.iter().filter_map(|note| {
-            let Note::Served { at_ms: seen, minion: who, .. } = note else { return None };
-            (who == minion && seen > at_ms && *seen < until).then(|| seen - at_ms)
+            let Note::Served { at_ms: served_at, minion: served_minion, .. } = note else {
+                return None;
+            };
+            (served_minion == minion && served_at > at_ms && *served_at < until)
+                .then(|| served_at - at_ms)
         });
         longest = Some(served.max().unwrap_or(0).max(longest.unwrap_or(0)));
+
+        // The minion must not have returned any job that was submitted during that time.
         let jobs = notes.iter().filter_map(|note| {
             let Note::Job { kind: JobKind::Revoked, jid, .. } = note else { return None };
             jid.as_ref()
         });
 
         for jid in jobs {
-            let answered = notes.iter().any(|note| {
-                matches!(note, Note::Truth { jid: other, returned, .. } if other == jid && returned.contains(minion))
+            let has_returned = notes.iter().any(|note| {
+                let Note::Truth { jid: other, returned, .. } = note else { return false };
+                other == jid && returned.contains(minion)
             });
-            if answered {
-                broken.push(format!("{minion} returned the job {jid} while its key was rejected"));
+            if has_returned {
+                violations
+                    .push(format!("{minion} returned the job {jid} while its key was rejected"));
             }
         }
     }
 
-    (longest, broken)
+    (longest, violations)
 }
 
-/// Other things that must not be.
+/// Returns descriptions of up to [`EXAMPLES_MAX`] violations other than lost data: masters with
+/// different state hashes, a backup that differs from the cluster, and a cluster that did not
+/// recover in time.
 fn differences(notes: &[Note]) -> Vec<String> {
-    let mut found: Vec<String> = Vec::new();
+    let mut violations: Vec<String> = Vec::new();
     let mut hashes: BTreeMap<u64, (&str, &str)> = BTreeMap::new();
     for note in notes {
         if let Note::Hash { master, entry, hash, .. } = note {
-            let (other, known) = *hashes.entry(*entry).or_insert((master, hash));
-            if known != hash {
-                found.push(format!("the states of {other} and {master} differ at entry {entry}"));
+            let (first_master, first_hash) = *hashes.entry(*entry).or_insert((master, hash));
+            if first_hash != hash {
+                violations.push(format!(
+                    "the states of {first_master} and {master} differ at entry {entry}"
+                ));
             }
         }
 
         if let Note::Restored { differs, .. } = note {
-            found
-                .extend(differs.iter().map(|what| format!("the restored cluster differs: {what}")));
+            violations.extend(
+                differs
+                    .iter()
+                    .map(|difference| format!("the restored cluster differs: {difference}")),
+            );
         }
         if let Note::Unwell { words, .. } = note {
-            found.push(format!("the cluster was not well again in time: {words}"));
+            violations.push(format!("the cluster was not well again in time: {words}"));
         }
     }
 
-    found.truncate(EXAMPLES_MAX);
-    found
+    violations.truncate(EXAMPLES_MAX);
+    violations
 }
 
+/// Returns the time from submission to the last return, in milliseconds, for every `test.ping` job
+/// that all its minions returned.
 fn round_trips(notes: &[Note]) -> Vec<u64> {
-    let took = notes.iter().filter_map(|note| {
+    let durations = notes.iter().filter_map(|note| {
         let Note::Job { kind: JobKind::Ping, began_ms, settled_ms, .. } = note else { return None };
         settled_ms.map(|settled| settled.saturating_sub(*began_ms))
     });
-    took.collect()
+    durations.collect()
 }
 
 #[cfg(test)]

@@ -1,11 +1,15 @@
-//! Notes in, verdict out.
+//! Tests the verdicts that hand-written drill notes produce.
 
 use super::*;
 use crate::note::{End, MemberSeen};
 
+/// The time of the first fault in these tests, in milliseconds.
 const STRIKE: u64 = 5_000;
+/// The time at which the test drills end, in milliseconds.
 const OVER: u64 = 60_000;
 
+/// Returns the note of a write of `value` that began at `began`, took `took` milliseconds and was
+/// acknowledged at log index `entry`.
 fn write(master: &str, began: u64, took: u64, value: u64, entry: u64) -> Note {
     let began_ms = began;
     let ended_ms = began + took;
@@ -35,6 +39,7 @@ fn moved(at_ms: u64, minion: &str, master: &str, attached: bool) -> Note {
     Note::Moved { at_ms, minion: minion.into(), master: master.into(), attached }
 }
 
+/// Returns the note of an acknowledged job that logs its execution on `minion`.
 fn job(jid: &str, minion: &str) -> Note {
     Note::Job {
         kind: JobKind::Mark,
@@ -48,6 +53,8 @@ fn job(jid: &str, minion: &str) -> Note {
     }
 }
 
+/// Returns the note with `master`'s final record of the job `jid`. If `returned` is empty, `web-1`
+/// is listed as missing.
 fn truth(jid: &str, master: &str, returned: &[&str]) -> Note {
     let missing = if returned.is_empty() {
         vec![("web-1".to_owned(), "nothing was heard".to_owned())]
@@ -58,12 +65,14 @@ fn truth(jid: &str, master: &str, returned: &[&str]) -> Note {
     Note::Truth { jid: jid.into(), master: master.into(), known: true, returned, missing }
 }
 
+/// Returns the note with `web-1`'s own log, which gives the number of executions for each jid.
 fn ran(jobs: &[(&str, u64)]) -> Note {
     let jobs = jobs.iter().map(|(jid, times)| ((*jid).to_owned(), *times)).collect();
     Note::Ran { minion: "web-1".into(), jobs, failed: None }
 }
 
-/// A drill that went as it should: m1 leads and is struck at [`STRIKE`], m2 takes over after 1.2 s.
+/// Returns the notes of a successful drill. The leader m1 fails after 5 s, m2 takes over 1.2 s
+/// later, and the minion `web-1` moves from m1 to m2.
 fn good() -> Vec<Note> {
     let mut notes = vec![
         Note::Phase { at_ms: 0, phase: Phase::Steady },
@@ -84,12 +93,13 @@ fn good() -> Vec<Note> {
         ran(&[("j1", 1)]),
     ];
 
-    // Entries rise with time; none is acknowledged from 4 990 to 6 500.
+    // Add a write every 100 ms with rising log indexes. None is acknowledged between 4,910 and
+    // 6,500 ms.
     let times = (0..4_950).step_by(100).chain((6_490..OVER).step_by(100));
     notes.extend(
         times
             .enumerate()
-            .map(|(place, at)| write("m2", at, 10, 1_000 + place as u64, 50 + place as u64)),
+            .map(|(index, at)| write("m2", at, 10, 1_000 + index as u64, 50 + index as u64)),
     );
     notes
 }
@@ -104,6 +114,7 @@ fn objectives() -> Objectives {
     }
 }
 
+/// Judges `notes` with the default objectives, for a drill in which m1 was the faulted master.
 fn judged(notes: &[Note]) -> Findings {
     judge(&objectives(), notes, &BTreeSet::from(["m1".to_owned()]), None)
 }
@@ -145,27 +156,29 @@ fn a_gap_beyond_the_objective_is_a_missed_objective() {
     let slow = Objectives { minion_gap_p99_ms: Some(2_000), ..objectives() };
     let missed = judge(&slow, &good(), &BTreeSet::from(["m1".to_owned()]), None);
     assert_eq!(
-        missed.objectives.iter().map(|held| held.met).collect::<Vec<_>>(),
+        missed.objectives.iter().map(|objective| objective.met).collect::<Vec<_>>(),
         [Some(true), Some(false), Some(true), Some(true)]
     );
 
-    // Writes that never come back are a gap until the end.
+    // If writes never resume, the gap lasts until the end of the drill.
     let mut silent = good();
     silent.retain(|note| !matches!(note, Note::Write { began_ms, .. } if *began_ms > STRIKE));
     assert_eq!(judged(&silent).write_gap_ms, OVER - 4_910);
 }
 
+/// Asserts that `notes` together with `extra_notes` show exactly one loss, whose description
+/// contains `expected`.
 #[track_caller]
-fn lost(mut notes: Vec<Note>, more: Vec<Note>, words: &str) {
-    notes.extend(more);
+fn lost(mut notes: Vec<Note>, extra_notes: Vec<Note>, expected: &str) {
+    notes.extend(extra_notes);
     let findings = judged(&notes);
     assert_eq!((findings.verdict, findings.lost.0), (Verdict::Missed, 1), "{findings:#?}");
-    assert!(findings.lost.1[0].contains(words), "{:?}", findings.lost.1);
+    assert!(findings.lost.1[0].contains(expected), "{:?}", findings.lost.1);
 }
 
 #[test]
 fn a_write_whose_entry_another_one_has_is_lost() {
-    // Two writes that overlap, so that only the entry tells.
+    // The two writes overlap in time, so only their shared log index reveals the loss.
     lost(good(), vec![write("m3", 4_840, 3_000, 9_999, 99)], "both acknowledged at entry 99");
 }
 
@@ -184,6 +197,8 @@ fn a_log_that_went_back_lost_what_was_behind() {
 #[test]
 fn a_confirmed_read_that_is_old_shows_a_lost_write() {
     lost(good(), vec![read(8_000, 1_003)], "a confirmed read with 1003");
+
+    // Reading a newer value is fine, and so is reading a write whose outcome is unknown.
     let mut notes = good();
     notes.push(read(8_000, 1_400));
     assert_eq!(judged(&notes).verdict, Verdict::Pass, "one that is newer is none");
@@ -203,8 +218,8 @@ fn a_confirmed_read_that_is_old_shows_a_lost_write() {
 
 #[test]
 fn a_write_that_was_carried_to_a_second_leader_is_not_lost_because_its_entry_is_late() {
-    // It took effect at the first leader, before the other one; the entry of its acknowledgement is
-    // that of the second time.
+    // Write 942 took effect at the first leader, before write 949. It was acknowledged with the
+    // index of its second entry, at the new leader.
     let notes = [
         Note::Phase { at_ms: 1_100, phase: Phase::Injection },
         write("m2", 1_241, 550, 942, 86),
@@ -217,22 +232,31 @@ fn a_write_that_was_carried_to_a_second_leader_is_not_lost_because_its_entry_is_
 
 #[test]
 fn a_job_that_a_minion_ran_and_the_truth_does_not_have_is_lost() {
-    let more = vec![
+    // The minion ran the job, but no master has its return.
+    let extra_notes = vec![
         job("j2", "web-1"),
         truth("j2", "m1", &[]),
         truth("j2", "m2", &[]),
         ran(&[("j1", 1), ("j2", 1)]),
     ];
 
-    lost(good(), more, "web-1 ran the job j2, and its return is not there: nothing was heard");
-    let more = vec![
+    lost(
+        good(),
+        extra_notes,
+        "web-1 ran the job j2, and its return is not there: nothing was heard",
+    );
+
+    // Only one of the two masters has the return.
+    let extra_notes = vec![
         job("j2", "web-1"),
         truth("j2", "m1", &["web-1"]),
         truth("j2", "m2", &[]),
         ran(&[("j2", 1)]),
     ];
 
-    lost(good(), more, "at some masters only");
+    lost(good(), extra_notes, "at some masters only");
+
+    // One master has no record of the job at all.
     let unknown = Note::Truth {
         jid: "j2".into(),
         master: "m2".into(),
@@ -246,9 +270,11 @@ fn a_job_that_a_minion_ran_and_the_truth_does_not_have_is_lost() {
         vec![job("j2", "web-1"), truth("j2", "m1", &["web-1"]), unknown, ran(&[("j2", 1)])],
         "m2 does not know it",
     );
-    let mut never = good();
-    never.extend([job("j2", "web-1"), truth("j2", "m1", &[]), truth("j2", "m2", &[])]);
-    let findings = judged(&never);
+
+    // The minion never ran the job, so no return is lost.
+    let mut never_ran = good();
+    never_ran.extend([job("j2", "web-1"), truth("j2", "m1", &[]), truth("j2", "m2", &[])]);
+    let findings = judged(&never_ran);
     assert_eq!(
         (findings.verdict, findings.counts.not_run),
         (Verdict::Pass, 1),
@@ -304,13 +330,19 @@ fn a_drill_that_was_broken_off_is_aborted_unless_it_lost_something() {
 fn a_revoked_key_is_served_as_long_as_a_probe_saw_it() {
     let revoked = Note::Revoked { at_ms: 10_000, minion: "web-1".into(), until_ms: Some(20_000) };
     let served = |at_ms| Note::Served { at_ms, master: "m3".into(), minion: "web-1".into() };
-    let wanted = Objectives { revoked_ms: Some(5_000), ..objectives() };
-    let judged = |more: Vec<Note>| judge(&wanted, &[good(), more].concat(), &BTreeSet::new(), None);
-    let fine = judged(vec![revoked.clone(), served(9_000), served(12_500), served(21_000)]);
-    assert_eq!((fine.verdict, fine.revoked_ms), (Verdict::Pass, Some(2_500)), "{fine:#?}");
+    let with_revocation = Objectives { revoked_ms: Some(5_000), ..objectives() };
+    let judged = |extra_notes: Vec<Note>| {
+        judge(&with_revocation, &[good(), extra_notes].concat(), &BTreeSet::new(), None)
+    };
+
+    // Only observations made while the key was rejected count.
+    let in_time = judged(vec![revoked.clone(), served(9_000), served(12_500), served(21_000)]);
+    assert_eq!((in_time.verdict, in_time.revoked_ms), (Verdict::Pass, Some(2_500)), "{in_time:#?}");
 
     let late = judged(vec![revoked.clone(), served(12_500), served(16_000)]);
     assert_eq!((late.verdict, late.revoked_ms), (Verdict::Missed, Some(6_000)));
+
+    // A return from the revoked minion is a violation.
     let mut obeyed = job("j9", "web-1");
     if let Note::Job { kind, .. } = &mut obeyed {
         *kind = JobKind::Revoked;
@@ -319,6 +351,7 @@ fn a_revoked_key_is_served_as_long_as_a_probe_saw_it() {
     let obeyed = judged(vec![revoked, obeyed, truth("j9", "m2", &["web-1"])]);
     assert_eq!(obeyed.verdict, Verdict::Missed);
     assert!(obeyed.violations[0].contains("j9"), "{:?}", obeyed.violations);
+
     assert_eq!(
         judged(vec![]).verdict,
         Verdict::Unknown,

@@ -1,9 +1,11 @@
-//! What a scenario means for this cluster, now: who is struck with what, and whether that may be.
-//! Pure.
+//! Turns a drill scenario into a plan for one cluster in its current state. The plan lists the
+//! faults that each master gets, and any reasons to refuse the drill. This module does no I/O.
 //!
-//! **Invariants.** A plan names masters, never roles: a later leader is not struck. What is taken
-//! away at one time is worked out over the whole time line, so that two harmless actions that
-//! overlap are seen for what they are.
+//! A plan names masters, never roles. If the scenario targets the leader, the plan names the
+//! current leader, and a leader that is elected later is not affected.
+//!
+//! The set of offline masters is computed over the whole timeline. This catches two actions that
+//! are harmless alone but lose the quorum when they overlap.
 
 use crate::scenario::{Action, ActionKind, Holder, Scenario, Target};
 use saltern_wire::api::ClusterStatus;
@@ -13,52 +15,55 @@ use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// How long a master takes to come back after it was ended in order, for the time line of a plan,
-/// in milliseconds.
+/// The time that a plan allows for a master to come back from a graceful restart, in milliseconds.
 const RESTART_MS: u64 = 15_000;
 
-/// A master, as the plan needs it.
+/// The facts about one master that are needed to plan a drill.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MasterSeen {
-    /// Its name.
+    /// The master's name.
     pub name: String,
-    /// Its region.
+    /// The master's region.
     pub region: String,
-    /// Its zone.
+    /// The master's zone within its region.
     pub zone: String,
-    /// Whether it votes.
+    /// Whether the master is a Raft voter.
     pub votes: bool,
-    /// Whether it answers the others.
+    /// Whether the other masters can reach this master.
     pub reachable: bool,
-    /// Minions that are attached to it.
+    /// The number of minions that are attached to this master.
     pub minions: u64,
 }
 
-/// The cluster before the drill.
+/// The state of the cluster just before a drill, from which the drill is planned.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Scene {
-    /// Its masters, by name.
+    /// The cluster's masters, sorted by name.
     pub masters: Vec<MasterSeen>,
-    /// Who leads.
+    /// The name of the Raft leader, if there is one.
     pub leader: Option<String>,
-    /// Whether there is a quorum.
+    /// Whether the cluster has a quorum.
     pub quorum: bool,
-    /// Minions that are connected.
+    /// The number of connected minions.
     pub connected: u64,
-    /// How old the newest scheduled backup is, in seconds, if any master tells.
+    /// The age of the newest scheduled backup, in seconds. `None` if no master reports one.
     pub backup_age_s: Option<u64>,
-    /// Masters whose API answers this program.
+    /// The names of the masters whose API this program can reach.
     pub reached: BTreeSet<String>,
-    /// Whether the cluster allows drills.
+    /// Whether the cluster's `drills_allowed` setting is on.
     pub allowed: bool,
-    /// A drill that goes on.
+    /// The id of another drill that is already running, if any.
     pub busy: Option<String>,
-    /// The minion that is given up, if one was named and is accepted.
+    /// The minion whose key the drill may revoke, from `--sacrifice`. `None` unless the operator
+    /// named a minion and its key is accepted.
     pub sacrifice: Option<String>,
 }
 
 impl Scene {
-    /// What `status` says; the rest is filled in by the caller.
+    /// Builds the facts from the cluster's status.
+    ///
+    /// The status does not cover the reachable APIs, the `drills_allowed` setting, a running drill
+    /// or the minion to revoke. The caller must fill in those fields.
     pub fn of(status: &ClusterStatus) -> Self {
         let mut masters: Vec<MasterSeen> = status
             .members
@@ -91,123 +96,130 @@ impl Scene {
         self.masters.iter().filter(|master| master.votes)
     }
 
+    /// Returns the number of voters that make a quorum.
     fn majority(&self) -> usize {
         self.voters().count() / 2 + 1
     }
 }
 
-/// One step of a plan.
+/// One step of a drill's plan: an action of the scenario, with its target resolved to masters.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Step {
-    /// What.
+    /// The kind of action.
     pub kind: ActionKind,
-    /// When, in milliseconds since the first step; as soon as the one before is done if it is not
-    /// set.
+    /// The start time, in milliseconds after the first step. If absent, the step starts as soon as
+    /// the previous step is done.
     pub at_ms: Option<u64>,
-    /// How long, in milliseconds.
+    /// The duration of the step, in milliseconds.
     pub for_ms: u64,
-    /// Who is meant, in the order in which it is done.
+    /// The names of the targeted masters, in the order in which the action is applied to them.
     pub masters: Vec<String>,
-    /// What each master that takes part is asked to suffer.
+    /// The faults to inject, as pairs of a master's name and its fault.
     pub faults: Vec<(String, Fault)>,
-    /// For people.
+    /// A human-readable description of the step.
     #[serde(alias = "words")]
     pub description: String,
 }
 
-/// What will be done, and why it may not be.
+/// The steps that a drill will perform on a cluster, their impact, and any reasons to refuse it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Plan {
     /// The steps, in order.
     pub steps: Vec<Step>,
-    /// Masters that are away at the moment that leaves the fewest voters.
+    /// The masters that are offline at the moment when the fewest voters are left.
     #[serde(alias = "gone")]
     pub offline: BTreeSet<String>,
-    /// Masters whose minions have to go elsewhere.
+    /// The masters whose minions will have to move to another master.
     #[serde(alias = "orphaning")]
     pub losing_minions: BTreeSet<String>,
-    /// Masters whose disks are taken.
+    /// The masters that get a simulated shortage of disk space.
     pub disks: BTreeSet<String>,
-    /// Voters that stay, and how many it takes.
+    /// The number of voters left at the worst moment, and the number needed for a quorum.
     #[serde(alias = "left")]
     pub voters_left: (usize, usize),
-    /// Why it will not be done. Empty: it may.
+    /// The reasons why the drill is refused. Empty if the drill may run.
     pub refused: Vec<String>,
 }
 
-/// Who has to stay, however the drill goes.
+/// A safety limit for a drill: the minimum number of voters that must stay online throughout.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Floor {
-    /// Voters that answered before.
+    /// The names of the voters that were reachable before the drill.
     voters: BTreeSet<String>,
-    /// So many of them; none where the loss of the quorum is what is drilled.
+    /// The number of voters that must stay online. Zero if the scenario deliberately loses the
+    /// quorum.
     needed: usize,
 }
 
 impl Floor {
-    /// What `scenario` leaves of the cluster.
-    pub fn of(scenario: &Scenario, scene: &Scene) -> Self {
-        let voters = scene
+    /// Computes how many voters must stay online during `scenario`: a majority plus the scenario's
+    /// spare voters, or none if the scenario is allowed to lose the quorum.
+    pub fn of(scenario: &Scenario, cluster: &Scene) -> Self {
+        let voters = cluster
             .voters()
             .filter(|voter| voter.reachable)
             .map(|voter| voter.name.clone())
             .collect();
-        let needed = scene.majority() + scenario.preconditions.spare_voters as usize;
+        let needed = cluster.majority() + scenario.preconditions.spare_voters as usize;
         Self { voters, needed: if scenario.preconditions.below_quorum { 0 } else { needed } }
     }
 
-    /// Voters that are left without `gone`.
-    fn left(&self, gone: &BTreeSet<String>) -> usize {
-        self.voters.difference(gone).count()
+    /// Returns the number of reachable voters that remain when the masters in `offline` are down.
+    fn left(&self, offline: &BTreeSet<String>) -> usize {
+        self.voters.difference(offline).count()
     }
 
-    /// Whether enough are left without `gone`.
-    pub fn bears(&self, gone: &BTreeSet<String>) -> bool {
-        self.left(gone) >= self.needed
+    /// Returns whether enough voters remain when the masters in `offline` are down.
+    pub fn bears(&self, offline: &BTreeSet<String>) -> bool {
+        self.left(offline) >= self.needed
     }
 }
 
-/// Works a scenario out for a cluster.
-pub fn plan(scenario: &Scenario, scene: &Scene) -> Plan {
-    let mut refused = preconditions(scenario, scene);
+/// Plans `scenario` for `cluster`: resolves each target to master names and checks that the drill
+/// is safe.
+///
+/// All reasons not to run the drill are collected in [`Plan::refused`].
+pub fn plan(scenario: &Scenario, cluster: &Scene) -> Plan {
+    let mut refused = preconditions(scenario, cluster);
     let mut steps = Vec::new();
     let mut cursor_ms = 0;
 
-    // What is away when, for the time line.
-    let mut away: Vec<(u64, u64, String)> = Vec::new();
-    let mut orphaning = BTreeSet::new();
+    // Resolve each action and track its impact. An outage is (start in ms, end in ms, master).
+    let mut outages: Vec<(u64, u64, String)> = Vec::new();
+    let mut losing_minions = BTreeSet::new();
     let mut disks = BTreeSet::new();
-    for (place, action) in scenario.actions.iter().enumerate() {
-        let masters = match resolve(action, scene) {
+    for (index, action) in scenario.actions.iter().enumerate() {
+        let masters = match resolve(action, cluster) {
             Ok(masters) => masters,
-            Err(cause) => {
-                refused.push(format!("action {} ({}): {cause}", place + 1, action.kind.name()));
+            Err(reason) => {
+                refused.push(format!("action {} ({}): {reason}", index + 1, action.kind.name()));
                 continue;
             }
         };
 
         let for_ms = action.for_ms.unwrap_or(0);
 
-        // It begins when its time has come and the one before is done.
-        let at = action.at_ms.unwrap_or(0).max(cursor_ms);
-        cursor_ms = at;
+        // An action starts at its scheduled time, but not before the previous action is done.
+        let start_ms = action.at_ms.unwrap_or(0).max(cursor_ms);
+        cursor_ms = start_ms;
 
         match action.kind {
             ActionKind::Crash | ActionKind::Freeze | ActionKind::Cut => {
-                // What comes back needs a moment to be one of the others again.
-                away.extend(masters.iter().map(|name| (at, at + for_ms, name.clone())));
-                orphaning.extend(masters.iter().cloned());
+                // These faults last in the background, so the next action does not wait for them.
+                outages
+                    .extend(masters.iter().map(|name| (start_ms, start_ms + for_ms, name.clone())));
+                losing_minions.extend(masters.iter().cloned());
             }
             ActionKind::Restart => {
                 for name in &masters {
-                    away.push((cursor_ms, cursor_ms + RESTART_MS, name.clone()));
+                    outages.push((cursor_ms, cursor_ms + RESTART_MS, name.clone()));
                     cursor_ms += RESTART_MS;
                 }
-                orphaning.extend(masters.iter().cloned());
+                losing_minions.extend(masters.iter().cloned());
             }
             ActionKind::Disk => disks.extend(masters.iter().cloned()),
             ActionKind::Drain => {
-                orphaning.extend(masters.iter().cloned());
+                losing_minions.extend(masters.iter().cloned());
                 cursor_ms += for_ms;
             }
             ActionKind::Revoke | ActionKind::Wait => cursor_ms += for_ms,
@@ -218,60 +230,63 @@ pub fn plan(scenario: &Scenario, scene: &Scene) -> Plan {
             | ActionKind::Restore => {}
         }
 
-        let faults = faults(action, &masters, scene);
-        let words = words(action, &masters, scene);
+        let faults = faults(action, &masters, cluster);
+        let description = words(action, &masters, cluster);
         steps.push(Step {
             kind: action.kind,
             at_ms: action.at_ms,
             for_ms,
             masters,
             faults,
-            description: words,
+            description,
         });
     }
 
-    let floor = Floor::of(scenario, scene);
-    let gone = worst_moment(&away, &floor);
-    let healthy = floor.left(&gone);
-    if !floor.bears(&gone) {
-        let names: Vec<&str> = gone.iter().map(String::as_str).collect();
+    // Refuse the drill if too few voters are left at its worst moment.
+    let floor = Floor::of(scenario, cluster);
+    let offline = worst_moment(&outages, &floor);
+    let voters_left = floor.left(&offline);
+    if !floor.bears(&offline) {
+        let names: Vec<&str> = offline.iter().map(String::as_str).collect();
         refused.push(format!(
-            "it would take {} away at one time: {healthy} of {} voters would be left, \
+            "it would take {} away at one time: {voters_left} of {} voters would be left, \
              {} are needed; add masters, mend those that do not answer, or take less",
             names.join(", "),
-            scene.voters().count(),
+            cluster.voters().count(),
             floor.needed
         ));
     }
 
     Plan {
         steps,
-        offline: gone,
-        losing_minions: orphaning,
+        offline,
+        losing_minions,
         disks,
-        voters_left: (healthy, scene.majority()),
+        voters_left: (voters_left, cluster.majority()),
         refused,
     }
 }
 
-fn preconditions(scenario: &Scenario, scene: &Scene) -> Vec<String> {
-    let wanted = &scenario.preconditions;
+/// Returns a message for each precondition of the drill that `cluster` does not meet.
+fn preconditions(scenario: &Scenario, cluster: &Scene) -> Vec<String> {
+    let required = &scenario.preconditions;
     let mut refused = Vec::new();
-    if !scene.allowed {
+    if !cluster.allowed {
         refused
             .push("this cluster allows no drills: `saltern config set drills_allowed true`".into());
     }
-    if let Some(busy) = &scene.busy {
-        refused.push(format!("another drill goes on: {busy}"));
+    if let Some(other_drill) = &cluster.busy {
+        refused.push(format!("another drill goes on: {other_drill}"));
     }
-    if !scene.quorum || scene.leader.is_none() {
+    if !cluster.quorum || cluster.leader.is_none() {
         refused.push("there is no quorum to begin with: see `saltern cluster status`".into());
     }
 
-    let unreached: Vec<&str> = scene
+    // A fault can only be cleared through the API of the master that has it.
+    let unreached: Vec<&str> = cluster
         .masters
         .iter()
-        .filter(|master| !scene.reached.contains(&master.name))
+        .filter(|master| !cluster.reached.contains(&master.name))
         .map(|master| &*master.name)
         .collect();
 
@@ -283,25 +298,25 @@ fn preconditions(scenario: &Scenario, scene: &Scene) -> Vec<String> {
         ));
     }
 
-    if scene.masters.len() < wanted.masters_min as usize {
+    if cluster.masters.len() < required.masters_min as usize {
         refused.push(format!(
             "there are {} masters, it needs {}",
-            scene.masters.len(),
-            wanted.masters_min
+            cluster.masters.len(),
+            required.masters_min
         ));
     }
 
-    if scene.connected < u64::from(wanted.minions_min) {
+    if cluster.connected < u64::from(required.minions_min) {
         refused.push(format!(
             "{} minions are connected, it needs {}",
-            scene.connected, wanted.minions_min
+            cluster.connected, required.minions_min
         ));
     }
 
-    if let Some(hours) = wanted.backup_hours_max
-        && scene.backup_age_s.is_none_or(|age| age > hours * 3_600)
+    if let Some(hours) = required.backup_hours_max
+        && cluster.backup_age_s.is_none_or(|age| age > hours * 3_600)
     {
-        let age = scene
+        let age = cluster
             .backup_age_s
             .map_or_else(|| "there is none".into(), |age| format!("it is {} h old", age / 3_600));
         refused.push(format!("the newest scheduled backup must be younger than {hours} h: {age}"));
@@ -310,121 +325,133 @@ fn preconditions(scenario: &Scenario, scene: &Scene) -> Vec<String> {
     refused
 }
 
-fn resolve(action: &Action, scene: &Scene) -> Result<Vec<String>, String> {
+/// Returns the names of the masters that `action` targets, or an empty list if it has no target.
+///
+/// Fails with a message for the operator if the target is invalid or matches no master, if there is
+/// no leader, or if a `revoke` action has no minion to revoke.
+fn resolve(action: &Action, cluster: &Scene) -> Result<Vec<String>, String> {
     if action.kind == ActionKind::Revoke {
         let message = "name an accepted minion that can be spared: --sacrifice MINION";
-        return scene.sacrifice.as_ref().map(|_| Vec::new()).ok_or_else(|| message.to_owned());
+        return if cluster.sacrifice.is_some() { Ok(Vec::new()) } else { Err(message.to_owned()) };
     }
+
     let Some(text) = &action.target else { return Ok(Vec::new()) };
     let target = Target::parse(text)?;
-    let leader = scene.leader.as_deref().ok_or("no master leads")?;
+    let leader = cluster.leader.as_deref().ok_or("no master leads")?;
 
-    let names = |wanted: &dyn Fn(&MasterSeen) -> bool| -> Vec<String> {
-        scene
+    let names_where = |matches: &dyn Fn(&MasterSeen) -> bool| -> Vec<String> {
+        cluster
             .masters
             .iter()
-            .filter(|master| wanted(master))
+            .filter(|master| matches(master))
             .map(|master| master.name.clone())
             .collect()
     };
 
-    let spare = scene.voters().count() - scene.majority();
-    let followers: Vec<String> = scene
+    // A minority is the largest number of voters that can fail without losing the quorum.
+    let minority_size = cluster.voters().count() - cluster.majority();
+    let followers: Vec<String> = cluster
         .voters()
         .filter(|voter| voter.name != leader)
         .map(|voter| voter.name.clone())
         .collect();
 
-    let found = match target {
+    let targeted = match target {
         Target::Leader => vec![leader.to_owned()],
         Target::Follower => followers.into_iter().take(1).collect(),
         Target::MostMinions => {
-            let most = scene.masters.iter().max_by(|one, other| {
+            let most = cluster.masters.iter().max_by(|one, other| {
                 one.minions.cmp(&other.minions).then_with(|| other.name.cmp(&one.name))
             });
             most.map(|master| vec![master.name.clone()]).unwrap_or_default()
         }
-        Target::Minority => followers.into_iter().take(spare).collect(),
-        Target::LeaderMinority if spare == 0 => Vec::new(),
+        Target::Minority => followers.into_iter().take(minority_size).collect(),
+        Target::LeaderMinority if minority_size == 0 => Vec::new(),
         Target::LeaderMinority => std::iter::once(leader.to_owned())
-            .chain(followers.into_iter().take(spare - 1))
+            .chain(followers.into_iter().take(minority_size - 1))
             .collect(),
-        Target::All => names(&|_| true),
+        Target::All => names_where(&|_| true),
         Target::Each => {
-            let mut each = names(&|master| master.name != leader);
+            let mut each = names_where(&|master| master.name != leader);
             each.push(leader.to_owned());
             each
         }
         Target::OtherRegion => {
             let mut regions: BTreeMap<&str, usize> = BTreeMap::new();
-            for master in &scene.masters {
+            for master in &cluster.masters {
                 *regions.entry(&master.region).or_default() += 1;
             }
 
-            let own = scene
+            let leader_region = cluster
                 .masters
                 .iter()
                 .find(|master| master.name == leader)
                 .map(|master| master.region.as_str());
             let smallest = regions
                 .into_iter()
-                .filter(|(region, _)| Some(*region) != own)
+                .filter(|(region, _)| Some(*region) != leader_region)
                 .min_by_key(|(_, count)| *count);
             let Some((region, _)) = smallest else {
                 return Err("all masters are in one region".into());
             };
 
-            names(&|master| master.region == region)
+            names_where(&|master| master.region == region)
         }
-        Target::Region(region) => names(&|master| master.region == region),
-        Target::Zone(zone) => names(&|master| master.zone == zone),
-        Target::Master(name) => names(&|master| master.name == name),
+        Target::Region(region) => names_where(&|master| master.region == region),
+        Target::Zone(zone) => names_where(&|master| master.zone == zone),
+        Target::Master(name) => names_where(&|master| master.name == name),
     };
 
-    if found.is_empty() {
-        let known: Vec<&str> = scene.masters.iter().map(|master| &*master.name).collect();
+    if targeted.is_empty() {
+        let known: Vec<&str> = cluster.masters.iter().map(|master| &*master.name).collect();
         return Err(format!("no master is meant by {text:?}; there are {}", known.join(", ")));
     }
 
-    Ok(found)
+    Ok(targeted)
 }
 
-/// What each master is asked to suffer.
-fn faults(action: &Action, masters: &[String], scene: &Scene) -> Vec<(String, Fault)> {
-    let others = |of: &[String]| -> BTreeSet<String> {
-        scene
+/// Returns the faults that carry out `action` against `masters`, each with the name of the master
+/// that injects it. Actions that use the ordinary API, such as a drain, need no faults.
+fn faults(action: &Action, masters: &[String], cluster: &Scene) -> Vec<(String, Fault)> {
+    let all_except = |excluded: &[String]| -> BTreeSet<String> {
+        cluster
             .masters
             .iter()
             .map(|master| master.name.clone())
-            .filter(|name| !of.contains(name))
+            .filter(|name| !excluded.contains(name))
             .collect()
     };
 
     let for_ms = action.for_ms.unwrap_or(0);
-    let each =
+    let on_each_target =
         |fault: Fault| masters.iter().map(|name| (name.clone(), fault.clone())).collect::<Vec<_>>();
     match action.kind {
-        ActionKind::Crash => each(Fault::Crash { down_ms: for_ms }),
-        ActionKind::Freeze => each(Fault::Freeze { duration_ms: for_ms }),
-        ActionKind::Restart => each(Fault::Restart {}),
+        ActionKind::Crash => on_each_target(Fault::Crash { down_ms: for_ms }),
+        ActionKind::Freeze => on_each_target(Fault::Freeze { duration_ms: for_ms }),
+        ActionKind::Restart => on_each_target(Fault::Restart {}),
         ActionKind::Slow => masters
             .iter()
             .map(|name| {
-                let peers = others(std::slice::from_ref(name));
+                let peers = all_except(std::slice::from_ref(name));
                 (name.clone(), Fault::Slow { peers, delay_ms: action.delay_ms.unwrap_or(0) })
             })
             .collect(),
         ActionKind::Disk => {
-            action.level.map(|level| each(Fault::Disk { level })).unwrap_or_default()
+            action.level.map(|level| on_each_target(Fault::Disk { level })).unwrap_or_default()
         }
-        ActionKind::Clock => each(Fault::Clock { offset_ms: action.offset_ms.unwrap_or(0) }),
+        ActionKind::Clock => {
+            on_each_target(Fault::Clock { offset_ms: action.offset_ms.unwrap_or(0) })
+        }
         ActionKind::Cut => {
             let direction = action.direction.unwrap_or_default();
             let minions = action.minions.unwrap_or(false);
             match action.held_by.unwrap_or_default() {
-                Holder::Target => each(Fault::Cut { peers: others(masters), direction, minions }),
+                Holder::Target => {
+                    on_each_target(Fault::Cut { peers: all_except(masters), direction, minions })
+                }
                 Holder::Others => {
-                    // What the target says is what they hear.
+                    // The other masters enforce the cut, so the direction is reversed: the targets'
+                    // outgoing traffic is their incoming traffic.
                     let direction = match direction {
                         Direction::Both => Direction::Both,
                         Direction::Out => Direction::In,
@@ -432,12 +459,15 @@ fn faults(action: &Action, masters: &[String], scene: &Scene) -> Vec<(String, Fa
                     };
 
                     let peers: BTreeSet<String> = masters.iter().cloned().collect();
-                    let hold = |name: String| {
+                    let cut_from_targets = |name: String| {
                         (name, Fault::Cut { peers: peers.clone(), direction, minions: false })
                     };
-                    let mut all: Vec<_> = others(masters).into_iter().map(hold).collect();
+                    let mut all: Vec<_> =
+                        all_except(masters).into_iter().map(cut_from_targets).collect();
+
+                    // Only the targets themselves can cut off their own minions.
                     if minions {
-                        all.extend(each(Fault::Cut {
+                        all.extend(on_each_target(Fault::Cut {
                             peers: BTreeSet::new(),
                             direction: Direction::Both,
                             minions,
@@ -457,8 +487,9 @@ fn faults(action: &Action, masters: &[String], scene: &Scene) -> Vec<(String, Fa
     }
 }
 
-fn words(action: &Action, masters: &[String], scene: &Scene) -> String {
-    let who = match (masters, scene.leader.as_deref()) {
+/// Describes `action` against `masters` in one line for the operator.
+fn words(action: &Action, masters: &[String], cluster: &Scene) -> String {
+    let targets = match (masters, cluster.leader.as_deref()) {
         ([one], Some(leader)) if one == leader => format!("the leader {one}"),
         _ => masters.join(", "),
     };
@@ -466,42 +497,42 @@ fn words(action: &Action, masters: &[String], scene: &Scene) -> String {
     let seconds = action.for_ms.unwrap_or(0) as f64 / 1_000.0;
     let minions = if action.minions == Some(true) { " and from its minions" } else { "" };
     match action.kind {
-        ActionKind::Crash => format!("crash {who}; back after {seconds} s"),
-        ActionKind::Freeze => format!("freeze {who} for {seconds} s"),
-        ActionKind::Restart => format!("restart {who} in order, one after the other"),
+        ActionKind::Crash => format!("crash {targets}; back after {seconds} s"),
+        ActionKind::Freeze => format!("freeze {targets} for {seconds} s"),
+        ActionKind::Restart => format!("restart {targets} in order, one after the other"),
         ActionKind::Cut => {
             let way = match action.direction.unwrap_or_default() {
                 Direction::Both => "from the others",
                 Direction::Out => "from the others: it hears and is not heard,",
                 Direction::In => "from the others: it is heard and hears nothing,",
             };
-            format!("cut {who} off {way}{minions} for {seconds} s")
+            format!("cut {targets} off {way}{minions} for {seconds} s")
         }
         ActionKind::Slow => {
             format!(
-                "what {who} says to the others is {} ms late for {seconds} s",
+                "what {targets} says to the others is {} ms late for {seconds} s",
                 action.delay_ms.unwrap_or(0)
             )
         }
         ActionKind::Disk => {
             let level =
                 action.level.map(|level| format!("{level:?}").to_lowercase()).unwrap_or_default();
-            format!("the disk of {who} seems {level} for {seconds} s")
+            format!("the disk of {targets} seems {level} for {seconds} s")
         }
         ActionKind::Clock => {
             format!(
-                "the wall clock of {who} is wrong by {} s for {seconds} s",
+                "the wall clock of {targets} is wrong by {} s for {seconds} s",
                 action.offset_ms.unwrap_or(0) / 1_000
             )
         }
         ActionKind::Transfer if masters.is_empty() => "hand the leadership over".into(),
-        ActionKind::Transfer => format!("hand the leadership over to {who}"),
+        ActionKind::Transfer => format!("hand the leadership over to {targets}"),
         ActionKind::Drain => {
-            format!("drain {who}, and let it take minions again after {seconds} s")
+            format!("drain {targets}, and let it take minions again after {seconds} s")
         }
         ActionKind::RotateSecret => "replace the state secret".into(),
         ActionKind::Revoke => {
-            let minion = scene.sacrifice.as_deref().unwrap_or("?");
+            let minion = cluster.sacrifice.as_deref().unwrap_or("?");
             format!("reject the key of {minion}, and accept it again after {seconds} s")
         }
         ActionKind::Restore => {
@@ -511,16 +542,18 @@ fn words(action: &Action, masters: &[String], scene: &Scene) -> String {
     }
 }
 
-/// The masters that are away at the moment that leaves the fewest voters; of several such moments,
-/// the one without the most.
-fn worst_moment(away: &[(u64, u64, String)], floor: &Floor) -> BTreeSet<String> {
-    let at = |moment: u64| -> BTreeSet<String> {
-        let there = away.iter().filter(|(from, to, _)| *from <= moment && moment < *to);
-        there.map(|(.., name)| name.clone()).collect()
+/// Returns the masters that are offline at the moment when the fewest voters are left. Of several
+/// such moments, picks the one with the most masters offline.
+///
+/// Each outage is its start and end time in milliseconds, and the master's name.
+fn worst_moment(outages: &[(u64, u64, String)], floor: &Floor) -> BTreeSet<String> {
+    let offline_at = |moment: u64| -> BTreeSet<String> {
+        let ongoing = outages.iter().filter(|(from, to, _)| *from <= moment && moment < *to);
+        ongoing.map(|(.., name)| name.clone()).collect()
     };
-    // It can only become worse when something begins.
-    let moments = away.iter().map(|(from, ..)| at(*from));
-    moments.min_by_key(|gone| (floor.left(gone), Reverse(gone.len()))).unwrap_or_default()
+    // The number of voters can only drop at the start of an outage.
+    let moments = outages.iter().map(|(from, ..)| offline_at(*from));
+    moments.min_by_key(|offline| (floor.left(offline), Reverse(offline.len()))).unwrap_or_default()
 }
 
 #[cfg(test)]

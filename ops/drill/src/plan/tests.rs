@@ -1,8 +1,10 @@
-//! Scenarios, held against clusters.
+//! Tests that plan scenarios for made-up clusters.
 
 use super::*;
 use crate::scenario::{SHIPPED, parse};
 
+/// Returns a healthy cluster of `masters` voters in up to three regions. The leader is `m1`, and
+/// `m2` has the most minions.
 fn scene(masters: usize) -> Scene {
     let master = |number: usize| MasterSeen {
         name: format!("m{number}"),
@@ -27,6 +29,7 @@ fn scene(masters: usize) -> Scene {
     }
 }
 
+/// Parses a scenario that has the given YAML list of actions and YAML preconditions.
 fn scenario(actions: &str, preconditions: &str) -> Scenario {
     let text = format!(
         "id: x\n\
@@ -90,29 +93,34 @@ fn targets_become_names() {
 
 #[test]
 fn nothing_goes_below_the_quorum_that_does_not_say_so() {
-    let two = "  - { do: crash, target: leader, for_ms: 5000 }\n  - { do: cut, target: follower, \
+    // The crash and the cut overlap, so two masters are offline at once.
+    let overlapping = "  - { do: crash, target: leader, for_ms: 5000 }\n  - { do: cut, target: follower, \
                at_ms: 4000, for_ms: 5000 }\n";
-    let refused = plan(&scenario(two, ""), &scene(3));
+    let refused = plan(&scenario(overlapping, ""), &scene(3));
     assert_eq!((refused.offline.clone(), refused.voters_left), (names(&["m1", "m2"]), (1, 2)));
     assert!(
         refused.refused[0].contains("m1, m2") && refused.refused[0].contains("1 of 3 voters"),
         "{refused:?}"
     );
     assert!(
-        plan(&scenario(two, "below_quorum: true"), &scene(3)).refused.is_empty(),
+        plan(&scenario(overlapping, "below_quorum: true"), &scene(3)).refused.is_empty(),
         "unless it is the scenario"
     );
-    assert!(plan(&scenario(two, ""), &scene(5)).refused.is_empty(), "five bear it");
+    assert!(plan(&scenario(overlapping, ""), &scene(5)).refused.is_empty(), "five bear it");
     assert!(
-        !plan(&scenario(two, "spare_voters: 1"), &scene(5)).refused.is_empty(),
+        !plan(&scenario(overlapping, "spare_voters: 1"), &scene(5)).refused.is_empty(),
         "but not with one to spare"
     );
 
-    let later = two.replace("at_ms: 4000", "at_ms: 6000");
+    // The same faults are allowed if they do not overlap.
+    let later = overlapping.replace("at_ms: 4000", "at_ms: 6000");
     assert!(plan(&scenario(&later, ""), &scene(3)).refused.is_empty(), "one after the other");
-    let mut sick = scene(3);
-    sick.masters[2].reachable = false;
-    let refused = plan(&scenario("  - { do: crash, target: leader, for_ms: 5000 }\n", ""), &sick);
+
+    // A voter that is already unreachable counts as offline.
+    let mut degraded = scene(3);
+    degraded.masters[2].reachable = false;
+    let refused =
+        plan(&scenario("  - { do: crash, target: leader, for_ms: 5000 }\n", ""), &degraded);
     assert!(
         refused.refused[0].contains("1 of 3 voters would be left"),
         "a silent voter counts: {refused:?}"
@@ -136,7 +144,8 @@ fn an_action_counts_from_when_it_really_begins() {
         "one after the other"
     );
 
-    // The wait ends at 20 s, whatever the crash says; the cut begins there and lasts.
+    // The wait delays the crash from 5 s to 20 s. The crash then lasts until 30 s and overlaps the
+    // cut at 25 s.
     let late = "  - { do: wait, for_ms: 20000 }\n  - { do: crash, target: leader, at_ms: 5000, \
                 for_ms: 10000 }\n\
                 \x20 - { do: cut, target: follower, at_ms: 25000, for_ms: 5000 }\n";
@@ -190,10 +199,10 @@ fn what_is_missing_is_said_with_its_remedy_and_all_at_once() {
     scene.sacrifice = None;
     scene.backup_age_s = Some(90_000);
 
-    let wanted = "masters_min: 5, minions_min: 99, backup_hours_max: 24";
-    let plan = plan(&scenario("  - { do: revoke, for_ms: 5000 }\n", wanted), &scene);
-    let told = plan.refused.join("\n");
-    for words in [
+    let preconditions = "masters_min: 5, minions_min: 99, backup_hours_max: 24";
+    let plan = plan(&scenario("  - { do: revoke, for_ms: 5000 }\n", preconditions), &scene);
+    let reasons = plan.refused.join("\n");
+    for expected in [
         "drills_allowed true",
         "d7",
         "m3",
@@ -203,7 +212,7 @@ fn what_is_missing_is_said_with_its_remedy_and_all_at_once() {
         "25 h old",
         "--sacrifice MINION",
     ] {
-        assert!(told.contains(words), "{words}: {told}");
+        assert!(reasons.contains(expected), "{expected}: {reasons}");
     }
 }
 

@@ -1,11 +1,13 @@
-//! A report as JUnit XML: one suite a drill, one case an objective.
+//! A drill's report as JUnit XML, with one test suite for the drill and one test case per
+//! objective.
 
 use super::Report;
 use crate::judge::Verdict;
 use saltern_lab::markup::escape_xml;
 use std::fmt::Write as _;
 
-/// The text of the file.
+/// Renders `report` as JUnit XML. A missed objective or a violated guarantee is a failed test case.
+/// Anything that could not be determined is a skipped test case.
 pub fn text(report: &Report) -> String {
     let findings = &report.findings;
     let mut cases = String::new();
@@ -13,54 +15,55 @@ pub fn text(report: &Report) -> String {
     let mut failures = 0;
     let mut skipped = 0;
     let mut tests = 0;
-    let mut case = |name: &str, met: Option<bool>, words: &str| {
+    let mut add_case = |name: &str, met: Option<bool>, message: &str| {
         tests += 1;
         let name = escape_xml(name);
-        let words = escape_xml(words);
+        let message = escape_xml(message);
         let class = escape_xml(&report.scenario.id);
 
         let body = match met {
             Some(true) => String::new(),
             Some(false) => {
                 failures += 1;
-                format!("<failure message=\"{words}\"/>")
+                format!("<failure message=\"{message}\"/>")
             }
             None => {
                 skipped += 1;
-                format!("<skipped message=\"{words}\"/>")
+                format!("<skipped message=\"{message}\"/>")
             }
         };
 
-        // Writing into a text cannot fail.
+        // Writing to a `String` cannot fail.
         let _ = writeln!(
             cases,
             "    <testcase classname=\"drill.{class}\" name=\"{name}\">{body}</testcase>"
         );
     };
 
-    for held in &findings.objectives {
-        case(
-            &held.name,
-            held.met,
-            &format!("{} is wanted, {} was measured", held.objective, held.measured),
+    for check in &findings.objectives {
+        add_case(
+            &check.name,
+            check.met,
+            &format!("{} is wanted, {} was measured", check.objective, check.measured),
         );
     }
 
-    for broken in &findings.violations {
-        case("promises", Some(false), broken);
+    for violation in &findings.violations {
+        add_case("promises", Some(false), violation);
     }
 
     for unknown in &findings.unknown {
-        case("what could be found out", None, unknown);
+        add_case("what could be found out", None, unknown);
     }
 
+    // A drill that was aborted or has no clear verdict must not look green in CI.
     match (&report.aborted, findings.verdict) {
-        (Some(reason), _) => case("came to its end", Some(false), reason),
+        (Some(reason), _) => add_case("came to its end", Some(false), reason),
         (None, Verdict::Unknown) => {
-            case("verdict", Some(false), "unknown: not everything could be found out")
+            add_case("verdict", Some(false), "unknown: not everything could be found out")
         }
         (None, Verdict::Pass | Verdict::Missed | Verdict::Aborted) => {
-            case("came to its end", Some(true), "")
+            add_case("came to its end", Some(true), "")
         }
     }
 

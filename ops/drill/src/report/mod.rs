@@ -1,12 +1,15 @@
-//! What is kept of a drill: one directory a run, with a page for people, a document for programs, a
-//! file for continuous integration, and the notes that all three were made of.
+//! Writes and reads the reports of drills.
+//!
+//! Each run gets its own directory with four files: an HTML page for people, a JSON document for
+//! programs, a JUnit file for CI, and the raw observations (notes) from which the other three were
+//! made.
 //!
 //! ```text
 //!   DIR/20261123-180000-leader-crash-0a1b2c/{report.html, report.json, junit.xml, notes.ndjson}
 //! ```
 //!
-//! **Invariants.** A report says nothing that does not follow from the notes and from what the
-//! masters said of themselves. A page needs nothing from elsewhere and no script.
+//! Everything in a report follows from the notes and from the masters' own status. The HTML page is
+//! self-contained and uses no scripts.
 
 pub mod junit;
 pub mod page;
@@ -25,73 +28,75 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// The form of the document.
+/// The name and version of the format of `report.json`.
 pub const SCHEMA: &str = "saltern.drill.report/1";
 
-/// Longest document that is read back, in bytes.
+/// The size of the largest `report.json` that is read back, in bytes.
 const DOCUMENT_BYTES_MAX: u64 = 16 * 1024 * 1024;
 
-/// Everything that is said of a run but its notes.
+/// The result of one run of a drill, without the raw observations.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Report {
-    /// [`SCHEMA`].
+    /// The name and version of this document's format: [`SCHEMA`].
     pub schema: String,
     /// The run's id.
     pub drill: String,
     /// The cluster's id.
     pub cluster: String,
-    /// When it began, by this machine's wall clock, as RFC 3339.
+    /// The start time of the run in RFC 3339 format, by the clock of the machine that ran the
+    /// drill.
     pub started: String,
-    /// How long it took, in milliseconds.
+    /// The duration of the run, in milliseconds.
     pub took_ms: u64,
-    /// Who ran it.
+    /// The operator who ran the drill.
     pub operator: String,
-    /// What was drilled.
+    /// The scenario that was run.
     pub scenario: Scenario,
-    /// What that came to.
+    /// The steps that were planned from the scenario for this cluster.
     pub plan: Plan,
-    /// What came of it.
+    /// The measurements and the verdict.
     pub findings: Findings,
-    /// Why it was broken off.
+    /// The reason why the run was aborted. Absent if it ran to its end.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub aborted: Option<String>,
-    /// What was foretold before.
+    /// The impact that was predicted before the run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub forecast: Option<Forecast>,
-    /// The program of every master, and of this one under `saltern`.
+    /// The software version of each master, by name. The key `saltern` has the command line's
+    /// version.
     pub versions: BTreeMap<String, String>,
     /// A digest of the cluster's settings and of its master list.
     pub digest: String,
-    /// What the choice of canaries was drawn from.
+    /// The random seed from which the canaries were chosen.
     pub seed: u64,
-    /// The canaries.
+    /// The canaries: the minions that ran the drill's test jobs.
     pub canaries: Vec<String>,
     /// The last run of the same scenario on the same cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub previous: Option<Previous>,
-    /// What to do next.
+    /// The actions that the operator should take next.
     pub follow_ups: Vec<String>,
 }
 
-/// An earlier run, as far as it is compared.
+/// The figures of an earlier run of a drill, for comparison with the current run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Previous {
-    /// Its id.
+    /// The run's id.
     pub drill: String,
-    /// When it began.
+    /// The start time of the run, in RFC 3339 format.
     pub started: String,
-    /// How it ended.
+    /// The run's verdict, such as `pass`.
     pub verdict: String,
-    /// Its write gap, in milliseconds.
+    /// The longest time in which the cluster acknowledged no write, in milliseconds.
     pub write_gap_ms: u64,
-    /// Its minion gap, 99 of 100, in milliseconds.
+    /// The 99th percentile of the time that minions were without a master, in milliseconds.
     pub minion_gap_p99_ms: Option<u64>,
-    /// The digest of the configuration it ran on.
+    /// A digest of the cluster's configuration during the run.
     pub digest: String,
 }
 
 impl Report {
-    /// This run, for the next one to be compared with.
+    /// Returns the figures of this run with which a later run is compared.
     pub fn as_previous(&self) -> Previous {
         Previous {
             drill: self.drill.clone(),
@@ -103,41 +108,47 @@ impl Report {
         }
     }
 
-    /// How far the forecast was off: what, foretold, measured.
+    /// Returns table rows that compare the forecast with the measurements.
+    ///
+    /// Each row has the figure's name, the predicted value, the measured value and the deviation.
+    /// There are no rows if the run had no forecast.
     pub fn forecast_rows(&self) -> Vec<[String; 4]> {
         let Some(forecast) = &self.forecast else { return Vec::new() };
+
         let gap = self.findings.write_gap_ms;
-        let (foretold, off) = match forecast.write_gap_ms {
+        let (predicted_gap, gap_deviation) = match forecast.write_gap_ms {
             None => ("writes stop".to_owned(), "it cannot be held against a figure".to_owned()),
             Some((from, to)) => {
-                let off = match gap {
+                let deviation = match gap {
                     _ if gap < from => format!("{} ms sooner", from - gap),
                     _ if gap > to => format!("{} ms later", gap - to),
                     _ => "within".into(),
                 };
-                (format!("{from} to {to} ms"), off)
+                (format!("{from} to {to} ms"), deviation)
             }
         };
 
+        // Minions that never came back also count as having left their master.
         let moved = self.findings.minion_gaps_ms.map_or(0, |spread| spread.count)
             + self.findings.minions_missing.len();
-        let off = [
-            ["write gap".to_owned(), foretold, format!("{gap} ms"), off],
+        let moved_deviation = match (moved as u64).abs_diff(forecast.minions_moved) {
+            0 => "exact".into(),
+            off => format!("off by {off}"),
+        };
+
+        vec![
+            ["write gap".to_owned(), predicted_gap, format!("{gap} ms"), gap_deviation],
             [
                 "minions that move".to_owned(),
                 forecast.minions_moved.to_string(),
                 moved.to_string(),
-                match (moved as u64).abs_diff(forecast.minions_moved) {
-                    0 => "exact".into(),
-                    off => format!("off by {off}"),
-                },
+                moved_deviation,
             ],
-        ];
-
-        off.into()
+        ]
     }
 
-    /// The name of its directory, and of what masters keep of it: reports are sorted by it.
+    /// Returns the report's name, such as `20261123-180000-leader-crash-0a1b2c`, which sorts by
+    /// start time. The report's directory and the summary that masters store both have this name.
     pub fn name(&self) -> String {
         let digits: String = self.started.chars().filter(char::is_ascii_digit).collect();
         let (day, moment) = digits.split_at_checked(8).unwrap_or((digits.as_str(), "0"));
@@ -145,21 +156,26 @@ impl Report {
         format!("{day}-{moment}-{}-{drill}", self.scenario.id.to_ascii_lowercase())
     }
 
-    /// What people read of it at the masters: the same figures, with names that need no
-    /// explanation.
+    /// Returns the summary of the report that is stored on the masters for people to read. The
+    /// summary has the report's figures under self-explanatory keys.
     pub fn brief(&self) -> Value {
         let findings = &self.findings;
         let forecast: Vec<Value> = self
             .forecast_rows()
             .into_iter()
             .map(|[name, predicted, measured, deviation]| {
-                json!({ "name": name, "predicted": predicted, "measured": measured, "deviation": deviation })
+                json!({
+                    "name": name,
+                    "predicted": predicted,
+                    "measured": measured,
+                    "deviation": deviation,
+                })
             })
             .collect();
         let steps: Vec<&str> =
             self.plan.steps.iter().map(|step| step.description.as_str()).collect();
 
-        let found: Vec<&String> = findings
+        let problems: Vec<&String> = findings
             .lost
             .1
             .iter()
@@ -185,7 +201,7 @@ impl Report {
             "minion_gap_ms": findings.minion_gaps_ms,
             "lost": findings.lost.0,
             "duplicated": findings.duplicated.0,
-            "problems": found,
+            "problems": problems,
             "counts": findings.counts,
             "steps": steps,
             "forecast": forecast,
@@ -197,7 +213,10 @@ impl Report {
     }
 }
 
-/// Writes everything down, in a directory of its own within `reports`. Gives the directory.
+/// Writes the four files of a report into a subdirectory of `reports`, and returns that
+/// subdirectory. Each file is renamed into place, so readers never see a partial file.
+///
+/// Fails if the report cannot be serialized or a file cannot be written.
 pub fn write(reports: &Path, report: &Report, notes: &[Note]) -> io::Result<PathBuf> {
     let dir = reports.join(report.name());
     std::fs::create_dir_all(&dir)?;
@@ -222,7 +241,8 @@ pub fn write(reports: &Path, report: &Report, notes: &[Note]) -> io::Result<Path
     Ok(dir)
 }
 
-/// Reads every report in `reports`, oldest first. What is none is passed over.
+/// Reads every report in the directory `reports`, oldest first, each with its subdirectory. Skips
+/// entries whose `report.json` is missing, too large or invalid.
 pub fn all(reports: &Path) -> Vec<(PathBuf, Report)> {
     let mut found: Vec<(PathBuf, Report)> = std::fs::read_dir(reports)
         .into_iter()
@@ -230,9 +250,10 @@ pub fn all(reports: &Path) -> Vec<(PathBuf, Report)> {
         .flatten()
         .filter_map(|entry| {
             let file = entry.path().join("report.json");
-            let short =
-                std::fs::metadata(&file).is_ok_and(|about| about.len() <= DOCUMENT_BYTES_MAX);
-            let text = short.then(|| std::fs::read_to_string(&file).ok()).flatten()?;
+            if std::fs::metadata(&file).ok()?.len() > DOCUMENT_BYTES_MAX {
+                return None;
+            }
+            let text = std::fs::read_to_string(&file).ok()?;
             Some((entry.path(), serde_json::from_str::<Report>(&text).ok()?))
         })
         .collect();
@@ -240,18 +261,20 @@ pub fn all(reports: &Path) -> Vec<(PathBuf, Report)> {
     found
 }
 
-/// The last run of a scenario on a cluster.
+/// Returns the figures of the latest run of `scenario` on `cluster`, or `None` if the directory
+/// `reports` has no such run.
 pub fn previous(reports: &Path, scenario: &str, cluster: &str) -> Option<Previous> {
     let mut runs = all(reports);
     runs.retain(|(_, report)| report.scenario.id == scenario && report.cluster == cluster);
     runs.last().map(|(_, report)| report.as_previous())
 }
 
-/// What the operator should do about `findings`.
+/// Returns the actions that the operator should take because of `findings`, one sentence or two
+/// each. `aborted` is the reason why the drill was aborted, if it was.
 pub fn follow_ups(findings: &Findings, aborted: Option<&str>) -> Vec<String> {
-    let mut todo = Vec::new();
+    let mut actions = Vec::new();
     if findings.lost.0 > 0 || findings.duplicated.0 > 0 {
-        todo.push(
+        actions.push(
             "Something acknowledged is lost or was done twice: \
              keep notes.ndjson and `saltern-master check` of every master, \
              and report it as a bug."
@@ -260,32 +283,31 @@ pub fn follow_ups(findings: &Findings, aborted: Option<&str>) -> Vec<String> {
     }
 
     if let Some(reason) = aborted {
-        todo.push(format!("Find out why it was broken off before it is run again: {reason}."));
+        actions.push(format!("Find out why it was broken off before it is run again: {reason}."));
     }
 
-    for held in findings
-        .objectives
-        .iter()
-        .filter(|held| held.met == Some(false) && held.name != "lost" && held.name != "duplicated")
-    {
-        todo.push(format!(
+    // List the missed objectives. Lost and duplicated operations were covered above.
+    for check in findings.objectives.iter().filter(|check| {
+        check.met == Some(false) && check.name != "lost" && check.name != "duplicated"
+    }) {
+        actions.push(format!(
             "{}: {} was measured, {} is wanted. Fix it, or change the objective knowingly.",
-            held.name, held.measured, held.objective
+            check.name, check.measured, check.objective
         ));
     }
 
     if !findings.minions_missing.is_empty() {
-        todo.push(format!(
+        actions.push(format!(
             "Look at the minions that did not come back: {}.",
             findings.minions_missing.join(", ")
         ));
     }
 
     if !findings.unknown.is_empty() {
-        todo.push("Run it again: not everything could be found out.".into());
+        actions.push("Run it again: not everything could be found out.".into());
     }
 
-    todo
+    actions
 }
 
 #[cfg(test)]

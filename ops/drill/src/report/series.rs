@@ -1,12 +1,15 @@
-//! Notes over time, as numbers that can be drawn. Pure.
+//! Converts the observations (notes) of a drill into the time series that its report draws. This
+//! module does no I/O.
 
 use crate::note::{End, Note, Phase};
 use saltern_lab::timeline::{Band, Ended, Series, successive};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The series of these notes.
+/// Builds the timeline of a drill from its observations: writes, phases, faults, leaders, attached
+/// minions and replication lag.
 pub fn of(notes: &[Note]) -> Series {
-    let ends = notes.iter().map(|note| match note {
+    // The timeline ends with the latest observation.
+    let end_times = notes.iter().map(|note| match note {
         Note::Phase { at_ms, .. } | Note::Status { at_ms, .. } | Note::Said { at_ms, .. } => *at_ms,
         Note::Write { ended_ms, .. } | Note::Read { ended_ms, .. } => *ended_ms,
         Note::Fault { from_ms, to_ms, .. } => to_ms.unwrap_or(*from_ms),
@@ -23,7 +26,8 @@ pub fn of(notes: &[Note]) -> Series {
         | Note::Unwell { .. } => 0,
     });
 
-    let length_ms = ends.max().unwrap_or(0).max(1);
+    let length_ms = end_times.max().unwrap_or(0).max(1);
+
     let writes = notes.iter().filter_map(|note| {
         let Note::Write { began_ms, ended_ms, end, .. } = note else { return None };
         let ended = match end {
@@ -47,10 +51,11 @@ pub fn of(notes: &[Note]) -> Series {
         ..Series::new(length_ms, writes)
     };
 
+    // Record the largest replication lag in each time step, as reported by masters with a quorum.
     for note in notes {
         if let Note::Status { at_ms, members, quorum: true, .. } = note {
             let step = series.step_at(*at_ms);
-            let lag = members.values().filter_map(|seen| seen.lag).max();
+            let lag = members.values().filter_map(|member| member.lag).max();
             series.moments[step].lag = series.moments[step].lag.max(lag);
         }
     }
@@ -58,16 +63,20 @@ pub fn of(notes: &[Note]) -> Series {
     series
 }
 
-/// Each fault from its beginning to its end; one whose end was not seen lasts until the undo is
-/// over.
+/// Returns one band on the timeline for each injected fault, sorted by time. A fault whose end was
+/// not observed lasts until the recovery phase begins.
 fn faults(notes: &[Note], length_ms: u64) -> Vec<Band> {
-    let undone = notes.iter().find_map(|note| {
+    let recovery_start_ms = notes.iter().find_map(|note| {
         let Note::Phase { at_ms, phase: Phase::Recovery } = note else { return None };
         Some(*at_ms)
     });
-    let has_end = |from: u64, wanted: &str| {
+    let has_end = |from: u64, fault_kind: &str| {
         notes.iter().any(|note| {
-            matches!(note, Note::Fault { from_ms, to_ms: Some(_), kind, .. } if *from_ms == from && kind == wanted)
+            matches!(
+                note,
+                Note::Fault { from_ms, to_ms: Some(_), kind, .. }
+                    if *from_ms == from && kind == fault_kind
+            )
         })
     };
 
@@ -76,13 +85,15 @@ fn faults(notes: &[Note], length_ms: u64) -> Vec<Band> {
         .filter_map(|note| {
             let Note::Fault { from_ms, to_ms, kind, masters, words } = note else { return None };
             let name = format!("{kind} {}", masters.join(", "));
+
+            // Skip the open-ended note of a fault if another note has the same fault with its end.
             if to_ms.is_none() && has_end(*from_ms, kind) {
                 return None;
             }
 
             Some(Band {
                 from_ms: *from_ms,
-                to_ms: to_ms.or(undone).unwrap_or(length_ms),
+                to_ms: to_ms.or(recovery_start_ms).unwrap_or(length_ms),
                 name: name.trim().into(),
                 title: words.clone(),
             })
@@ -92,10 +103,12 @@ fn faults(notes: &[Note], length_ms: u64) -> Vec<Band> {
     bands
 }
 
-/// Of those with a quorum, the newest term counts: a master that was cut off goes on naming the
-/// former leader.
+/// Returns one band on the timeline for each Raft term, named after the term's leader.
+///
+/// Only reports from masters with a quorum count. Reports of an older term are ignored, because a
+/// master that was cut off keeps naming the former leader.
 fn leaders(notes: &[Note], length_ms: u64) -> Vec<Band> {
-    let mut seen: Vec<(u64, u64, &str)> = notes
+    let mut reports: Vec<(u64, u64, &str)> = notes
         .iter()
         .filter_map(|note| {
             let Note::Status { at_ms, leader: Some(leader), term, quorum: true, .. } = note else {
@@ -104,23 +117,24 @@ fn leaders(notes: &[Note], length_ms: u64) -> Vec<Band> {
             Some((*at_ms, *term, leader.as_str()))
         })
         .collect();
-    seen.sort_unstable();
+    reports.sort_unstable();
 
     let mut bands: Vec<Band> = Vec::new();
-    let mut newest: u64 = 0;
-    for (at, term, leader) in seen.into_iter() {
-        if term < newest {
+    let mut newest_term: u64 = 0;
+    for (at, term, leader) in reports.into_iter() {
+        if term < newest_term {
             continue;
         }
 
-        if let Some(last) = bands.last_mut() {
-            if newest == term {
-                last.to_ms = at;
-                continue;
-            }
+        // Another report of the same term extends that term's band.
+        if let Some(last) = bands.last_mut()
+            && newest_term == term
+        {
+            last.to_ms = at;
+            continue;
         }
 
-        newest = term;
+        newest_term = term;
         bands.push(Band {
             from_ms: at,
             to_ms: at,
@@ -136,6 +150,8 @@ fn leaders(notes: &[Note], length_ms: u64) -> Vec<Band> {
     bands
 }
 
+/// Returns the number of minions that have a master over time, as pairs of a time in milliseconds
+/// and the count from that time on.
 fn minions(notes: &[Note]) -> Vec<(u64, u64)> {
     let mut moves: Vec<(u64, &str, &str, bool)> = notes
         .iter()
@@ -146,19 +162,21 @@ fn minions(notes: &[Note]) -> Vec<(u64, u64)> {
         .collect();
     moves.sort_by_key(|(at, ..)| *at);
 
-    let mut with: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
+    // Replay the moves. A minion can be attached to more than one master while it moves.
+    let mut masters_by_minion: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
     let mut counts: Vec<(u64, u64)> = Vec::new();
     for (at, minion, master, attached) in moves {
-        let masters = with.entry(minion).or_default();
+        let masters = masters_by_minion.entry(minion).or_default();
         if attached {
             masters.insert(master);
         } else {
             masters.remove(master);
         }
 
-        let count = with.values().filter(|masters| !masters.is_empty()).count() as u64;
+        // Keep only the final count of each millisecond.
+        let count = masters_by_minion.values().filter(|masters| !masters.is_empty()).count() as u64;
         match counts.last_mut() {
-            Some((last, known)) if *last == at => *known = count,
+            Some((last_at, last_count)) if *last_at == at => *last_count = count,
             Some(_) | None => counts.push((at, count)),
         }
     }

@@ -1,4 +1,4 @@
-//! A report is whole, says what was found, and trusts no text.
+//! Tests that drill reports are complete, show the findings, and escape all text.
 
 use super::*;
 use crate::guard::Reason;
@@ -7,6 +7,8 @@ use crate::note::{End, Phase};
 use crate::scenario::{SHIPPED, parse};
 use std::collections::BTreeSet;
 
+/// Returns the observations of a 10-second drill in which the leader `m1` crashes after 2 seconds.
+/// Writes stop for 900 ms, and one minion moves to `m2`.
 fn notes() -> Vec<Note> {
     let mut notes = vec![
         Note::Phase { at_ms: 0, phase: Phase::Steady },
@@ -25,10 +27,11 @@ fn notes() -> Vec<Note> {
         Note::Phase { at_ms: 10_000, phase: Phase::Tally },
     ];
 
-    for (place, at) in (0..1_950).step_by(100).chain((2_800..10_000).step_by(100)).enumerate() {
+    // A write succeeds every 100 ms, except between 1,900 ms and 2,800 ms.
+    for (index, at) in (0..1_950).step_by(100).chain((2_800..10_000).step_by(100)).enumerate() {
         let master = "m2".to_owned();
-        let value = place as u64;
-        let entry = Some(place as u64);
+        let value = index as u64;
+        let entry = Some(index as u64);
         notes.push(Note::Write {
             master,
             began_ms: at,
@@ -42,6 +45,8 @@ fn notes() -> Vec<Note> {
     notes
 }
 
+/// Returns a report of the leader-crash drill, aborted for the given reason if there is one. The
+/// operator's name is a script tag, to test escaping.
 fn report(aborted: Option<&Reason>) -> Report {
     let scenario = parse("x", SHIPPED[0].1).expect("shipped");
     let findings =
@@ -78,7 +83,7 @@ fn report(aborted: Option<&Reason>) -> Report {
 #[test]
 fn a_page_holds_everything_and_needs_nothing_from_elsewhere() {
     let page = page::page(&report(None), &notes());
-    for words in [
+    for expected in [
         "The leader crashes",
         "<strong>pass</strong>",
         "lost",
@@ -86,11 +91,11 @@ fn a_page_holds_everything_and_needs_nothing_from_elsewhere() {
         "prefers-color-scheme: dark",
         "900 ms",
     ] {
-        assert!(page.contains(words), "{words} is missing");
+        assert!(page.contains(expected), "{expected} is missing");
     }
 
-    for never in ["<script", "http://", "https://", "src=", "@import", "url("] {
-        assert!(!page.contains(never), "{never} stands in the page");
+    for forbidden in ["<script", "http://", "https://", "src=", "@import", "url("] {
+        assert!(!page.contains(forbidden), "{forbidden} stands in the page");
     }
 
     assert!(page.contains("&lt;script&gt;") && page.contains("crash &lt;the leader&gt;"));
@@ -127,6 +132,7 @@ fn what_is_written_is_read_back_and_compared_with() {
         assert!(written.join(name).exists(), "{name}");
     }
 
+    // A directory without a report is skipped.
     std::fs::create_dir(dir.path().join("nothing")).expect("made");
     let found = all(dir.path());
     assert_eq!((found.len(), &found[0].1), (1, &report(None)));
@@ -162,7 +168,7 @@ fn the_forecast_is_held_against_what_came() {
     let outlook =
         || Outlook { quorum: true, failure_tolerance: 0, leader: None, candidates: vec![] };
     let mut report = report(None);
-    let mut foretold = |gap| {
+    let mut deviations_for = |gap| {
         report.forecast = Some(Forecast {
             lost: vec!["m1".into()],
             unreachable: vec![],
@@ -177,8 +183,9 @@ fn the_forecast_is_held_against_what_came() {
         report.forecast_rows().iter().map(|row| row[3].clone()).collect::<Vec<_>>()
     };
 
-    assert_eq!(foretold(Some((500, 2_000))), ["within", "off by 2"]);
-    assert_eq!(foretold(Some((1_000, 2_000)))[0], "100 ms sooner");
-    assert_eq!(foretold(Some((100, 500)))[0], "400 ms later");
-    assert!(foretold(None)[0].contains("cannot be held"));
+    // The report measured a write gap of 900 ms and one moved minion.
+    assert_eq!(deviations_for(Some((500, 2_000))), ["within", "off by 2"]);
+    assert_eq!(deviations_for(Some((1_000, 2_000)))[0], "100 ms sooner");
+    assert_eq!(deviations_for(Some((100, 500)))[0], "400 ms later");
+    assert!(deviations_for(None)[0].contains("cannot be held"));
 }

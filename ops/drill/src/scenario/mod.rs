@@ -1,71 +1,74 @@
-//! What a drill is, as it is written down: a YAML file, shipped or an operator's own. Pure.
+//! Parses and validates drill scenarios. A scenario is a YAML file that is either built in or
+//! written by an operator. This module does no I/O.
 //!
-//! **Invariants.** An unknown key is an error that names the file and the line, and so is a key
-//! that means nothing for its action: what is written is what is done. Every figure has a bound.
+//! Nothing in a scenario is silently ignored. An unknown key is an error that names the file and
+//! the line, and so is a key that does not apply to its action. Numbers are checked against limits.
 
 use saltern_wire::api::drill::{DELAY_MS_MAX, DOWN_MS_MAX, Direction, DiskLevel, FAULT_MS_MAX};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_saphyr::Spanned;
 
-/// Most actions of one scenario: a report with more is not read.
+/// The maximum number of actions in a scenario. Nobody would read the report of a longer one.
 const ACTIONS_MAX: usize = 32;
 
-/// Longest file, in bytes.
+/// The maximum size of a scenario file, in bytes.
 pub const FILE_BYTES_MAX: u64 = 64 * 1024;
 
-/// A drill, written down.
+/// The definition of a drill: the faults to inject and the objectives that the cluster must meet.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Scenario {
-    /// Its name: letters, digits and dashes.
+    /// The scenario's name: up to 64 letters, digits and dashes.
     pub id: String,
-    /// One line.
+    /// A one-line title.
     pub title: String,
-    /// What is expected, in words; stands beside what was measured.
+    /// The expected behaviour of the cluster, in prose. The report shows it next to the
+    /// measurements.
     pub hypothesis: String,
-    /// Which of the known drills it is, e.g. `D1`.
+    /// The number of the standard drill that this scenario implements, such as `D1`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub drill: Option<String>,
-    /// What is watched.
+    /// The test traffic with which the cluster is observed.
     #[serde(default)]
     pub probes: Probes,
-    /// What must be so before anything is done.
+    /// The conditions that the cluster must meet before the drill starts.
     #[serde(default)]
     pub preconditions: Preconditions,
-    /// What is done, in order.
+    /// The actions to perform, in order.
     pub actions: Vec<Action>,
-    /// What the report is held against.
+    /// The limits with which the measurements are compared.
     pub objectives: Objectives,
-    /// When it is broken off.
+    /// The conditions under which the drill is aborted.
     #[serde(default)]
     pub abort: Abort,
-    /// How long everything may take to be well again after the last fault, in seconds.
-    #[serde(default = "recovery_seconds")]
+    /// The time that the cluster has to become healthy again after the last fault, in seconds.
+    #[serde(default = "default_recovery_seconds")]
     pub recovery_s: u64,
 }
 
-fn recovery_seconds() -> u64 {
+fn default_recovery_seconds() -> u64 {
     60
 }
 
-/// What is watched, and how often.
+/// The test traffic that a drill sends to observe the cluster, and its frequency.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct Probes {
-    /// How long everything must be well before the first action, in seconds.
+    /// The time for which the cluster must be healthy before the first action, in seconds.
     pub steady_s: u64,
-    /// Between two canary writes through each master, in milliseconds.
+    /// The interval between test writes through each master, in milliseconds.
     pub write_every_ms: u64,
-    /// Between two confirmed canary reads at each master, in milliseconds.
+    /// The interval between quorum-confirmed test reads at each master, in milliseconds.
     pub read_every_ms: u64,
-    /// Between two `test.ping` to all canaries together, in milliseconds.
+    /// The interval between `test.ping` jobs to all canary minions, in milliseconds.
     pub ping_every_ms: u64,
-    /// Between two jobs that a canary notes down for itself, in milliseconds.
+    /// The interval between marker jobs, in milliseconds. A canary minion records each marker job
+    /// on its own disk, which reveals jobs that were lost or ran twice.
     pub mark_every_ms: u64,
-    /// How long such a job runs, in milliseconds.
+    /// The running time of each marker job, in milliseconds.
     pub mark_runs_ms: u64,
-    /// Minions that serve as canaries, at most.
+    /// The maximum number of canaries: minions that run the drill's test jobs.
     pub canaries: u32,
 }
 
@@ -83,52 +86,56 @@ impl Default for Probes {
     }
 }
 
-/// What must be so before anything is done.
+/// The conditions that a cluster must meet before a drill starts.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct Preconditions {
-    /// Whether the loss of the quorum is what is drilled.
+    /// Whether the scenario loses the quorum on purpose. If not, such a plan is refused.
     pub below_quorum: bool,
-    /// Voters that stay well beyond the majority while the faults last.
+    /// The number of voters beyond a majority that must stay online during the faults.
     pub spare_voters: u32,
-    /// Masters that there are at least.
+    /// The minimum number of masters in the cluster.
     pub masters_min: u32,
-    /// How old the newest scheduled backup may be at most, in hours; not asked if it is not set.
+    /// The maximum age of the newest scheduled backup, in hours. If absent, backups are not
+    /// checked.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub backup_hours_max: Option<u64>,
-    /// Minions that are connected at least.
+    /// The minimum number of connected minions.
     pub minions_min: u32,
 }
 
-/// What the report is held against.
+/// The limits that the measurements of a drill must stay within for the drill to pass.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Objectives {
-    /// Longest time without an acknowledged write, through whichever master, in milliseconds.
+    /// The longest allowed time without an acknowledged write through any master, in milliseconds.
     pub write_gap_ms: u64,
-    /// The same for the minions of the masters that are struck, 99 of 100, in milliseconds.
+    /// The longest allowed time that minions of the targeted masters are without a master, at the
+    /// 99th percentile, in milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub minion_gap_p99_ms: Option<u64>,
-    /// Acknowledged things that may be lost.
+    /// The number of acknowledged operations that may be lost.
     #[serde(default)]
     pub lost: u64,
-    /// Jobs that may have run twice.
+    /// The number of jobs that may run twice.
     #[serde(default, alias = "doubled")]
     pub duplicated: u64,
-    /// How long a revoked key may be served anywhere, in milliseconds.
+    /// The longest allowed time for which any master still serves a revoked key, in milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revoked_ms: Option<u64>,
 }
 
-/// When a drill is broken off.
+/// The conditions under which a running drill is aborted.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct Abort {
-    /// Share of canary operations that may fail outside the injection, in hundredths.
+    /// The percentage of test operations that may fail outside the phase in which faults are
+    /// injected.
     pub error_percent: u64,
-    /// For how long that share is exceeded, in seconds.
+    /// The time for which `error_percent` must be exceeded before the drill is aborted, in seconds.
     pub error_s: u64,
-    /// Free room on any disk, in hundredths of its reserve; below it nothing goes on.
+    /// The minimum free space on every master's disk, as a percentage of the disk's reserve. The
+    /// drill is aborted below it.
     #[serde(alias = "room_percent_min")]
     pub free_space_percent_min: u64,
 }
@@ -139,40 +146,41 @@ impl Default for Abort {
     }
 }
 
-/// What is done.
+/// The kind of an action in a drill.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum ActionKind {
-    /// The process ends at once and comes back.
+    /// Ends the master's process abruptly. The master comes back later.
     Crash,
-    /// The process stands still for a while.
+    /// Suspends the master's process for a while.
     Freeze,
-    /// It ends in order and starts again; one master after the other.
+    /// Restarts the masters gracefully, one after the other.
     Restart,
-    /// Messages are held back.
+    /// Blocks the messages between the targeted masters and the others.
     Cut,
-    /// Messages are late.
+    /// Delays the master's messages to the other masters.
     Slow,
-    /// The disk seems to run out of room.
+    /// Simulates a shortage of disk space.
     Disk,
-    /// The wall clock is wrong.
+    /// Shifts the master's wall clock.
     Clock,
-    /// Another master leads.
+    /// Transfers the leadership to another master.
     Transfer,
-    /// Minions and leadership leave a master, and come back to it.
+    /// Moves minions and the leadership away from a master, and later lets the master take them
+    /// again.
     Drain,
-    /// The state secret is replaced.
+    /// Replaces the state secret.
     RotateSecret,
-    /// The key of a minion that is given up for it is rejected, and accepted again at the end.
+    /// Rejects the key of the minion named by `--sacrifice`, and accepts it again at the end.
     Revoke,
-    /// A backup is made, restored into an empty cluster on this machine, and compared.
+    /// Takes a backup, restores it into an empty cluster on this machine, and compares the result.
     Restore,
-    /// Nothing.
+    /// Does nothing for a while.
     Wait,
 }
 
 impl ActionKind {
-    /// As it is written.
+    /// Returns the action's name as it is written in a scenario file.
     pub fn name(self) -> &'static str {
         match self {
             Self::Crash => "crash",
@@ -192,108 +200,118 @@ impl ActionKind {
     }
 }
 
-/// One action. Which keys mean something depends on what is done.
+/// One action of a scenario. The kind of action determines which other keys are allowed.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Action {
-    /// What.
+    /// The kind of action.
     #[serde(rename = "do")]
     pub kind: ActionKind,
-    /// When, in milliseconds since the first one; as soon as the one before is done if it is not
-    /// set.
+    /// The start time, in milliseconds after the first action. If absent, the action starts as soon
+    /// as the previous action is done.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub at_ms: Option<u64>,
-    /// To whom.
+    /// The masters to act on, such as `leader`, `follower`, `region:NAME` or `master:NAME`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub target: Option<String>,
-    /// How long, in milliseconds.
+    /// The duration of the action, in milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub for_ms: Option<u64>,
-    /// Which messages, for `cut`.
+    /// The direction of the messages that a `cut` blocks, as seen from the target.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub direction: Option<Direction>,
-    /// Who holds the messages back, for `cut`: the target itself, or the others.
+    /// The side that blocks the messages of a `cut`: the target itself, or the other masters.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub held_by: Option<Holder>,
-    /// Whether the target's minions are cut off as well, for `cut`.
+    /// Whether a `cut` also separates the target from its minions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub minions: Option<bool>,
-    /// How late, for `slow`, in milliseconds.
+    /// The delay that `slow` adds to messages, in milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub delay_ms: Option<u64>,
-    /// How far, for `disk`.
+    /// The level of free disk space that `disk` simulates.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub level: Option<DiskLevel>,
-    /// How wrong, for `clock`, in milliseconds.
+    /// The offset that `clock` adds to the wall clock, in milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub offset_ms: Option<i64>,
 }
 
-/// Who performs a cut.
+/// The side of a network cut that blocks the messages.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Holder {
-    /// The target holds back what it says and hears.
+    /// The targeted master blocks its own outgoing and incoming messages.
     #[default]
     Target,
-    /// The others hold back what they say to it and hear of it: that outlives a crash of the
-    /// target.
+    /// The other masters block their messages to and from the target. Such a cut stays in place
+    /// even if the target crashes.
     Others,
 }
 
-/// What is wrong with a scenario.
+/// An error in a scenario file, with its location.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{file}:{line}: {cause}")]
 pub struct ScenarioError {
-    /// Where it stands.
+    /// The name of the scenario file.
     pub file: String,
-    /// The line, from 1.
+    /// The line number, starting at 1.
     pub line: u64,
-    /// What is wrong, and what would be right.
+    /// A description of the problem and of the valid alternatives.
     pub cause: String,
 }
 
-/// The file with the places of its actions.
+/// A scenario file, parsed only to find the line of each action.
 #[derive(Deserialize)]
 struct Places {
     actions: Vec<Spanned<serde_json::Value>>,
 }
 
-/// Reads a scenario. `file` is named in errors.
+/// Parses and validates the YAML `text` of a scenario. `file` is only used in error messages.
+///
+/// Fails if the YAML is invalid, a key is unknown or missing, a key does not apply to its action,
+/// or a value is out of range.
 pub fn parse(file: &str, text: &str) -> Result<Scenario, ScenarioError> {
-    let refuse =
+    let error_at =
         |line: u64, cause: String| ScenarioError { file: file.into(), line: line.max(1), cause };
     let options = serde_saphyr::options! { strict_booleans: true };
     let scenario: Scenario =
         serde_saphyr::from_str_with_options(text, options).map_err(|error| {
             let line = error.location().map_or(1, |location| location.line());
             let cause = error.without_snippet().to_string();
-            refuse(line, cause.lines().next().unwrap_or("it does not parse").to_owned())
+            error_at(line, cause.lines().next().unwrap_or("it does not parse").to_owned())
         })?;
 
-    let places: Vec<u64> = serde_saphyr::from_str::<Places>(text)
-        .map(|places| places.actions.iter().map(|action| action.defined.line()).collect())
+    // Find line numbers for validation errors, which the parsed scenario no longer has.
+    let action_lines: Vec<u64> = serde_saphyr::from_str::<Places>(text)
+        .map(|action_lines| {
+            action_lines.actions.iter().map(|action| action.defined.line()).collect()
+        })
         .unwrap_or_default();
-    let line_of = |place: usize| places.get(place).copied().unwrap_or(1);
+    let action_line = |index: usize| action_lines.get(index).copied().unwrap_or(1);
     let key_line = |key: &str| {
         let found = text.lines().position(|line| line.trim_start().starts_with(&format!("{key}:")));
         found.map_or(1, |line| line as u64 + 1)
     };
-    check_head(&scenario).map_err(|(key, cause)| refuse(key_line(key), cause))?;
 
-    for (place, action) in scenario.actions.iter().enumerate() {
-        let named = |cause: String| {
-            refuse(
-                line_of(place),
-                format!("action {} ({}): {cause}", place + 1, action.kind.name()),
+    check_head(&scenario).map_err(|(key, cause)| error_at(key_line(key), cause))?;
+
+    for (index, action) in scenario.actions.iter().enumerate() {
+        let action_error = |cause: String| {
+            error_at(
+                action_line(index),
+                format!("action {} ({}): {cause}", index + 1, action.kind.name()),
             )
         };
-        check_action(action).map_err(named)?;
+        check_action(action).map_err(action_error)?;
     }
 
     Ok(scenario)
 }
 
+/// Checks the scenario's id, its number of actions, and the ranges of its numeric settings.
+///
+/// Fails with the offending YAML key and a message.
 fn check_head(scenario: &Scenario) -> Result<(), (&'static str, String)> {
     let id = &scenario.id;
     if id.is_empty()
@@ -311,7 +329,7 @@ fn check_head(scenario: &Scenario) -> Result<(), (&'static str, String)> {
     }
 
     let probes = &scenario.probes;
-    for (key, value, least, most) in [
+    for (key, value, min, max) in [
         ("steady_s", probes.steady_s, 1, 600),
         ("write_every_ms", probes.write_every_ms, 20, 60_000),
         ("read_every_ms", probes.read_every_ms, 50, 60_000),
@@ -323,15 +341,16 @@ fn check_head(scenario: &Scenario) -> Result<(), (&'static str, String)> {
         ("error_percent", scenario.abort.error_percent, 0, 100),
         ("error_s", scenario.abort.error_s, 1, 600),
     ] {
-        if !(least..=most).contains(&value) {
-            return Err((key, format!("{key} is {value}: it must be {least} to {most}")));
+        if !(min..=max).contains(&value) {
+            return Err((key, format!("{key} is {value}: it must be {min} to {max}")));
         }
     }
 
     Ok(())
 }
 
-/// Which keys an action needs, and which it may have beside `at_ms`.
+/// Returns the required keys and the optional keys of an action of `kind`. The key `at_ms` is
+/// always allowed and is not listed.
 fn keys_of(kind: ActionKind) -> (&'static [&'static str], &'static [&'static str]) {
     match kind {
         ActionKind::Crash | ActionKind::Freeze | ActionKind::Drain => (&["target", "for_ms"], &[]),
@@ -346,6 +365,8 @@ fn keys_of(kind: ActionKind) -> (&'static [&'static str], &'static [&'static str
     }
 }
 
+/// Checks that `action` has exactly the keys that apply to its kind, and that their values are
+/// valid. Fails with a message for the operator.
 fn check_action(action: &Action) -> Result<(), String> {
     let given: Vec<&str> = [
         ("target", action.target.is_some()),
@@ -360,27 +381,31 @@ fn check_action(action: &Action) -> Result<(), String> {
     .into_iter()
     .filter_map(|(key, set)| set.then_some(key))
     .collect();
-    let (needs, may) = keys_of(action.kind);
-    if let Some(missing) = needs.iter().find(|key| !given.contains(key)) {
+
+    let (required, optional) = keys_of(action.kind);
+    if let Some(missing) = required.iter().find(|key| !given.contains(key)) {
         return Err(format!("it needs {missing}"));
     }
-    if let Some(extra) = given.iter().find(|key| !needs.contains(key) && !may.contains(key)) {
-        let known = [&["at_ms"][..], needs, may].concat().join(", ");
+    if let Some(extra) = given.iter().find(|key| !required.contains(key) && !optional.contains(key))
+    {
+        let known = [&["at_ms"][..], required, optional].concat().join(", ");
         return Err(format!("{extra} means nothing here; there are {known}"));
     }
+
     if let Some(target) = &action.target {
         Target::parse(target)?;
     }
 
-    let most = if matches!(action.kind, ActionKind::Crash | ActionKind::Freeze) {
+    // Faults that stop the master's process have their own limit on duration.
+    let for_ms_max = if matches!(action.kind, ActionKind::Crash | ActionKind::Freeze) {
         DOWN_MS_MAX
     } else {
         FAULT_MS_MAX
     };
 
     match action.for_ms {
-        Some(for_ms) if !(1..=most).contains(&for_ms) => {
-            Err(format!("for_ms is {for_ms}: it must be 1 to {most}"))
+        Some(for_ms) if !(1..=for_ms_max).contains(&for_ms) => {
+            Err(format!("for_ms is {for_ms}: it must be 1 to {for_ms_max}"))
         }
         _ if action.delay_ms.is_some_and(|delay| !(1..=DELAY_MS_MAX).contains(&delay)) => {
             Err(format!("delay_ms must be 1 to {DELAY_MS_MAX}"))
@@ -389,7 +414,8 @@ fn check_action(action: &Action) -> Result<(), String> {
     }
 }
 
-/// Who is meant, before it is known who that is.
+/// A selector for the masters that an action applies to. It is resolved to names when the drill is
+/// planned.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Target {
     /// The master that leads when the drill is planned.
@@ -398,15 +424,15 @@ pub enum Target {
     Follower,
     /// The master with the most minions.
     MostMinions,
-    /// As many masters as may be lost, the leader not among them.
+    /// As many voters as can fail without losing the quorum, not including the leader.
     Minority,
-    /// As many masters as may be lost, the leader among them.
+    /// As many voters as can fail without losing the quorum, including the leader.
     LeaderMinority,
     /// All masters at once.
     All,
     /// All masters, one after the other, the leader last.
     Each,
-    /// All masters of the region that the leader is not in and that has the fewest.
+    /// All masters of the smallest region that does not contain the leader.
     OtherRegion,
     /// All masters of a region.
     Region(String),
@@ -417,7 +443,9 @@ pub enum Target {
 }
 
 impl Target {
-    /// Reads one.
+    /// Parses a target such as `leader` or `region:eu`.
+    ///
+    /// Fails with a message that lists the valid forms if `text` is none of them.
     pub fn parse(text: &str) -> Result<Self, String> {
         Ok(match text.split_once(':') {
             Some(("region", name)) if !name.is_empty() => Self::Region(name.into()),
@@ -446,7 +474,7 @@ fn unknown_target(text: &str) -> String {
     )
 }
 
-/// The scenarios that come with the program: name and text.
+/// The built-in scenarios, as pairs of name and YAML text.
 pub const SHIPPED: &[(&str, &str)] = &[
     ("leader-crash", include_str!("../../scenarios/leader-crash.yaml")),
     ("leader-freeze", include_str!("../../scenarios/leader-freeze.yaml")),

@@ -1,4 +1,4 @@
-//! What is shipped parses, and what is wrong is named with its line.
+//! Tests that the built-in scenarios parse, and that errors in a scenario name their line.
 
 use super::*;
 
@@ -50,6 +50,7 @@ fn a_scenario_of_ones_own_is_read_as_written() {
     assert_eq!((scenario.recovery_s, scenario.preconditions.below_quorum), (60, false));
 }
 
+/// Asserts that parsing `text` fails at `line`, with a message that contains all of `words`.
 #[track_caller]
 fn refused(text: &str, line: u64, words: &[&str]) {
     let error = parse("mine.yaml", text).expect_err("it is wrong").to_string();

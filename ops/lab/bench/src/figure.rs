@@ -1,33 +1,34 @@
-//! One measured number.
+//! A figure is one measurement of a benchmark, optionally compared with a performance goal.
 
 use super::Output;
 use saltern_lab::measure::load;
 use serde::Serialize;
 use std::time::Duration;
 
-/// Which side of a limit is good.
+/// The direction of a limit: an upper bound or a lower bound.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Side {
-    /// The number itself, or less.
+    /// The value must be less than or equal to the limit.
     AtMost,
-    /// The number itself, or more.
+    /// The value must be greater than or equal to the limit.
     AtLeast,
 }
 
-/// What a number was to be.
+/// A performance goal for a measurement, and whether the measurement met it.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
 pub struct Aim {
-    /// Which side of the limit is good.
+    /// Whether the limit is an upper or a lower bound.
     pub side: Side,
-    /// The limit; of a peer's figure that of the ratio.
+    /// The limit on the measured value. For a measurement of another product, the limit applies to
+    /// the ratio between that product and Saltern.
     pub limit: f64,
-    /// Whether it was kept.
+    /// Whether the measurement met the goal.
     pub kept: bool,
 }
 
 impl Aim {
-    /// `value` held against `limit`.
+    /// Compares the measured `value` with `limit` and records whether the goal was met.
     pub fn new(side: Side, limit: f64, value: f64) -> Self {
         let kept = match side {
             Side::AtMost => value <= limit,
@@ -44,33 +45,34 @@ impl std::fmt::Display for Aim {
     }
 }
 
-/// A number with its unit, and the machine's load when it was measured.
+/// One benchmark measurement: a number with its unit, and the machine's load when it was measured.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Figure {
-    /// What was measured.
+    /// The name of the measurement, such as `cluster_up_s`.
     pub name: String,
-    /// The number.
+    /// The measured value.
     pub value: f64,
-    /// Its unit.
+    /// The unit of the value.
     pub unit: &'static str,
-    /// Load average over the last minute.
+    /// The machine's load average over the last minute.
     pub load: f64,
-    /// How many minions it is of.
+    /// The number of minions that took part in the measurement.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub minions: Option<usize>,
-    /// Whose it is, if it is not ours.
+    /// The name of the other product that was measured, such as `etcd`. `None` for Saltern itself.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub peer: Option<&'static str>,
-    /// How many times as much ours is.
+    /// The ratio between Saltern and the other product, usually Saltern's value divided by this
+    /// value. The fleet benchmark inverts it for times and sizes, so that higher is better.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ratio: Option<f64>,
-    /// What it was to be, if that was ever said.
+    /// The performance goal for this measurement, if one was set.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub aim: Option<Aim>,
 }
 
 impl Figure {
-    /// A figure of now.
+    /// Creates a measurement and records the machine's current load with it.
     pub fn new(name: impl Into<String>, value: f64, unit: &'static str) -> Self {
         Self {
             name: name.into(),
@@ -84,28 +86,29 @@ impl Figure {
         }
     }
 
-    /// The same, of so many minions.
+    /// Sets the number of minions that took part in the measurement.
     pub fn with_minions(self, minions: usize) -> Self {
         Self { minions: Some(minions), ..self }
     }
 
-    /// The same of `peer`; `ours` is what we reached in the same run.
+    /// Marks this as a measurement of the other product `peer`, and computes the ratio to `ours`,
+    /// which is Saltern's value in the same run.
     pub fn of_peer(self, peer: &'static str, ours: f64) -> Self {
         let ratio = (self.value > 0.0).then(|| ours / self.value);
         Self { peer: Some(peer), ratio, ..self }
     }
 
-    /// A time in seconds.
+    /// Creates a measurement of a duration, in seconds.
     pub fn seconds(name: impl Into<String>, value: Duration) -> Self {
         Self::new(name, value.as_secs_f64(), "s")
     }
 
-    /// A time in milliseconds.
+    /// Creates a measurement of a duration, in milliseconds.
     pub fn millis(name: impl Into<String>, value: Duration) -> Self {
         Self::new(name, value.as_secs_f64() * 1e3, "ms")
     }
 
-    /// Writes it to stdout.
+    /// Prints the measurement as one line on stdout.
     pub fn print(&self, output: Output) {
         match output {
             Output::Json => println!("{}", serde_json::to_string(self).unwrap_or_default()),

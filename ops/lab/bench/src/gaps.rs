@@ -1,4 +1,4 @@
-//! How long writes and minions are away when a master dies or freezes.
+//! Measures for how long writes stop, and minions have no master, when a master dies or freezes.
 
 use super::figure::Figure;
 use anyhow::Context;
@@ -8,19 +8,23 @@ use saltern_lab::probe::{FailoverProbe, attached_to, leader_of};
 use saltern_wire::io::Clock;
 use std::time::Duration;
 
-/// How long a round is watched after its fault at most.
+/// The longest time to wait for minions to move after a fault. A minion that has not moved by then
+/// is counted with this gap.
 const PATIENCE: Duration = Duration::from_secs(40);
 
-/// What happens to a master.
+/// The fault that is injected into a master.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fault {
-    /// kill -9
+    /// Kills the master with SIGKILL.
     Kill,
-    /// SIGSTOP
+    /// Suspends the master with SIGSTOP.
     Freeze,
 }
 
-/// Longest gap between two acknowledged writes around kill -9 of the leader, over `rounds`.
+/// Kills the leader `rounds` times and measures the longest gap between two acknowledged writes in
+/// each round. Returns the median and the maximum, in milliseconds.
+///
+/// Fails if there is no leader or the killed master does not rejoin.
 pub async fn leader_killed(
     cluster: &mut Cluster,
     clock: &(impl Clock + Clone),
@@ -30,14 +34,14 @@ pub async fn leader_killed(
     for _ in 0..rounds {
         let leader = leader_of(cluster).await?;
         let survivors = others(cluster, leader);
-        let watch = FailoverProbe::start(cluster, &survivors, &Default::default(), clock);
+        let probe = FailoverProbe::start(cluster, &survivors, &Default::default(), clock);
         tokio::time::sleep(Duration::from_millis(300)).await;
         cluster.fleet.masters[leader].process.take().context("the leader runs")?.kill();
 
-        // Watched until well after the new leader must have been elected; the gap itself is
-        // measured, not this pause.
+        // Keep probing until well after a new leader must have been elected. The probe measures the
+        // gap itself, so the length of this pause does not affect the result.
         tokio::time::sleep(Duration::from_secs(4)).await;
-        gaps.push(watch.end().await.longest_gap.as_secs_f64() * 1e3);
+        gaps.push(probe.end().await.longest_gap.as_secs_f64() * 1e3);
         restart(cluster, leader).await?;
     }
 
@@ -47,8 +51,11 @@ pub async fn leader_killed(
     ])
 }
 
-/// Time from a fault of the master with the most minions until each of its minions is attached to
-/// another master, over `rounds`.
+/// Kills or freezes the master with the most minions `rounds` times, and measures how long each of
+/// its minions takes to attach to another master. Returns the median and the 99th percentile, in
+/// milliseconds.
+///
+/// Fails if no minion is attached or the cluster does not recover between rounds.
 pub async fn minion_moved(
     cluster: &mut Cluster,
     clock: &(impl Clock + Clone),
@@ -57,37 +64,39 @@ pub async fn minion_moved(
 ) -> anyhow::Result<Vec<Figure>> {
     let mut gaps = Vec::new();
     for _ in 0..rounds {
-        let number = busiest(cluster).await?;
-        let survivors = others(cluster, number);
-        let orphaned = attached_to(cluster, survivors[0], number).await?;
-        let watch = FailoverProbe::start(cluster, &survivors, &orphaned, clock);
-        let struck = clock.monotonic();
+        let victim = busiest(cluster).await?;
+        let survivors = others(cluster, victim);
+        let orphaned = attached_to(cluster, survivors[0], victim).await?;
+        let probe = FailoverProbe::start(cluster, &survivors, &orphaned, clock);
+        let fault_at = clock.monotonic();
 
-        let process = cluster.fleet.masters[number].process.take().context("the master runs")?;
+        let process = cluster.fleet.masters[victim].process.take().context("the master runs")?;
         match fault {
             Fault::Kill => process.kill(),
             Fault::Freeze => {
                 process.freeze();
-                cluster.fleet.masters[number].process = Some(process);
+                cluster.fleet.masters[victim].process = Some(process);
             }
         }
 
-        let seen = watch.until_all_seen(PATIENCE).await;
+        // Measure each minion's gap. A minion that never moves counts with the full timeout.
+        let observed = probe.until_all_seen(PATIENCE).await;
         for minion in &orphaned {
-            let back = seen.moves.get(minion).copied().unwrap_or(struck + PATIENCE);
-            gaps.push(back.saturating_sub(struck).as_secs_f64() * 1e3);
+            let moved_at = observed.moves.get(minion).copied().unwrap_or(fault_at + PATIENCE);
+            gaps.push(moved_at.saturating_sub(fault_at).as_secs_f64() * 1e3);
         }
 
+        // Restore the cluster for the next round.
         match fault {
-            Fault::Kill => restart(cluster, number).await?,
+            Fault::Kill => restart(cluster, victim).await?,
             Fault::Freeze => {
-                cluster.fleet.masters[number].process.as_ref().context("it was frozen")?.thaw();
+                cluster.fleet.masters[victim].process.as_ref().context("it was frozen")?.thaw();
                 cluster.wait_for_voters(cluster.fleet.masters.len()).await?;
             }
         }
 
-        for asked in 0..cluster.fleet.masters.len() {
-            cluster.wait_for_connected(asked, cluster.fleet.minions.len()).await?;
+        for master in 0..cluster.fleet.masters.len() {
+            cluster.wait_for_connected(master, cluster.fleet.minions.len()).await?;
         }
     }
 
@@ -101,11 +110,12 @@ pub async fn minion_moved(
     ])
 }
 
+/// Returns the indexes of all masters except `number`.
 fn others(cluster: &Cluster, number: usize) -> Vec<usize> {
     (0..cluster.fleet.masters.len()).filter(|other| *other != number).collect()
 }
 
-/// The master with the most minions.
+/// Returns the index of the master with the most minions. Fails if no minion is attached.
 async fn busiest(cluster: &Cluster) -> anyhow::Result<usize> {
     let mut busiest = (0, 0);
     for number in 0..cluster.fleet.masters.len() {

@@ -1,17 +1,17 @@
-//! `ops/bench`: figures of this machine, measured on a cluster of real processes that it starts
-//! itself.
+//! The benchmarks behind `ops/bench`. Each one starts a cluster of real processes on this machine
+//! and prints its measurements, which are called figures.
 //!
 //! ```text
-//!   figure ── name, value, unit, load        one JSON object a line with -o json
-//!   run    ── brings a cluster up, measures one thing after the other, one figure a measurement
-//!   raft   ── `ops/bench raft`: the replicated core alone
+//!   figure ── name, value, unit, load; one JSON object per line with -o json
+//!   run    ── `ops/bench`: starts a small cluster and takes one measurement after the other
+//!   raft   ── `ops/bench raft`: Raft and the store alone
 //!   idle   ── `ops/bench idle`: masters with nothing to do
 //!   fleet  ── `ops/bench fleet`: three masters and thousands of minions
 //!   links  ── `ops/bench links`: a minion behind a long, lossy or slow link
 //! ```
 //!
-//! **Invariants.** A figure is what was measured in this run; the load average of the machine
-//! stands beside it. Nothing here is a test: a slow machine gives large numbers, not failures.
+//! Every figure is measured in the current run and printed with the machine's load average. The
+//! benchmarks are not tests: a slow machine produces large numbers, not failures.
 
 pub mod figure;
 pub mod fleet;
@@ -31,53 +31,55 @@ use saltern_lab::fleet::bring_up::Cluster;
 use saltern_pubsub::clock::SystemClock;
 use saltern_wire::io::Clock;
 
-/// What the benchmark may be told.
+/// The command-line arguments of `saltern-bench`.
 #[derive(Debug, Clone, clap::Parser)]
 #[command(name = "saltern-bench", version, about = "Prints the figures of this machine")]
 pub struct Arguments {
-    /// Without one: a whole cluster with minions
+    /// The benchmark to run. The default measures a small cluster with minions
     #[command(subcommand)]
     pub what: Option<What>,
-    /// How figures are written
+    /// Output format
     #[arg(short, long, value_enum, default_value_t = Output::Table)]
     pub output: Output,
-    /// Rounds of each gap measurement
+    /// Number of rounds of each failover measurement
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=50))]
     pub rounds: u32,
 }
 
-/// What is measured instead of a whole cluster.
+/// A benchmark to run instead of the default, which measures a small cluster with minions.
 #[derive(Debug, Clone, clap::Subcommand)]
 pub enum What {
-    /// The replicated core: three members, real files, real syncs
+    /// Raft and the store alone: three members with real files and real disk syncs
     Raft(raft::Arguments),
-    /// Masters with nothing to do: processor, memory, wake-ups
+    /// Idle masters: CPU, memory and wake-ups
     Idle(idle::Arguments),
-    /// Thousands of minions on three masters: storms, bursts, and masters that die
+    /// Thousands of minions on three masters: connection storms, job bursts and master failures
     Fleet(fleet::Arguments),
     /// States on one host: a run with nothing to change, rendering, memory
     States(states::Arguments),
-    /// One changed file of a large tree, until masters and minions have it
+    /// The time until a changed file of a large tree reaches masters and minions
     Files(runs::Arguments),
-    /// States through masters: on one minion, and a changed line on hundreds
+    /// State runs through masters: on one minion, and a changed line on hundreds of minions
     Runs(runs::Arguments),
     /// Downloads over a long and lossy link, and over a slow one; needs root
     Links(links::Arguments),
 }
 
-/// How figures are written.
+/// The output format of measurements.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum Output {
-    /// Columns
+    /// Aligned columns
     Table,
-    /// One JSON object a line
+    /// One JSON object per line
     Json,
 }
 
-/// Minions of the measured cluster.
+/// The number of minions in the cluster of the default and idle benchmarks.
 pub const MINIONS: usize = 8;
 
-/// Measures everything, writing each figure as it is known.
+/// Runs the selected benchmark and prints each measurement as soon as it is taken.
+///
+/// Fails if the cluster cannot be started or a measured operation fails.
 pub async fn run(arguments: &Arguments) -> anyhow::Result<()> {
     match &arguments.what {
         Some(What::Raft(arguments)) => return raft::run(arguments).await,
@@ -90,37 +92,42 @@ pub async fn run(arguments: &Arguments) -> anyhow::Result<()> {
         None => {}
     }
 
+    // Without a subcommand, measure a small cluster, beginning with its start-up time.
     let dir = tempfile::Builder::new().prefix("saltern-bench-").tempdir()?;
     let clock = SystemClock::new();
-    let put = |figure: Figure| figure.print(arguments.output);
+    let print = |figure: Figure| figure.print(arguments.output);
     let plan =
         Plan { masters: 3, minions: MINIONS, dir: dir.path().to_path_buf(), ..Plan::default() };
     let started = clock.monotonic();
-    let mut cluster = Cluster::bring_up(plan, &mut |what| eprintln!("… {what}")).await?;
-    put(Figure::seconds("cluster_up_s", clock.monotonic().saturating_sub(started)));
+    let mut cluster = Cluster::bring_up(plan, &mut |progress| eprintln!("… {progress}")).await?;
+    print(Figure::seconds("cluster_up_s", clock.monotonic().saturating_sub(started)));
+
+    // Measure the healthy cluster.
     for figure in work::memory(&cluster) {
-        put(figure);
+        print(figure);
     }
 
     for figure in work::ping_by_cli(&cluster, &clock).await? {
-        put(figure);
+        print(figure);
     }
 
-    put(work::returns_per_second(&cluster, &clock).await?);
+    print(work::returns_per_second(&cluster, &clock).await?);
+
+    // Measure the outages that failing masters cause.
     for figure in gaps::leader_killed(&mut cluster, &clock, arguments.rounds).await? {
-        put(figure);
+        print(figure);
     }
 
     for figure in
         gaps::minion_moved(&mut cluster, &clock, gaps::Fault::Kill, arguments.rounds).await?
     {
-        put(figure);
+        print(figure);
     }
 
     for figure in
         gaps::minion_moved(&mut cluster, &clock, gaps::Fault::Freeze, arguments.rounds).await?
     {
-        put(figure);
+        print(figure);
     }
 
     Ok(())

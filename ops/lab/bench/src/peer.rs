@@ -1,5 +1,5 @@
-//! The programs that Saltern is compared with. Scripts in `ops/lab/bench/peers/` install and start
-//! them.
+//! Runs the other products that Saltern is compared with, which the benchmarks call peers. Scripts
+//! in `ops/lab/bench/peers/` install and start them.
 
 use anyhow::Context;
 use std::io::{BufRead, BufReader};
@@ -7,34 +7,42 @@ use std::net::TcpListener;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
-/// Members of a peer's cluster.
+/// The number of members in a cluster of another product, such as etcd.
 pub const MEMBERS: usize = 3;
 
-/// A peer's cluster, which ends when this is dropped.
+/// A running cluster of another product, such as etcd or NATS. Dropping this value stops it.
 pub struct Peer {
-    /// Its name in figures.
+    /// The product's name, as printed with its measurements.
     pub name: &'static str,
-    /// The port on 127.0.0.1 at which each member takes clients.
+    /// The client port of each member, on 127.0.0.1.
     pub ports: Vec<u16>,
     script: Child,
 }
 
-/// The script of the peer `name`, in the clone in which `ops/bench` runs.
+/// Returns a command that runs the script that installs and starts the product `name`. The path is
+/// relative, so the working directory must be the root of the repository.
 pub fn script(name: &str) -> Command {
     Command::new(Path::new("ops/lab/bench/peers").join(name))
 }
 
 impl Peer {
-    /// Starts the peer `name` in `dir`; `None` if it is not installed, which its script has said.
+    /// Starts a cluster of the product `name` with its data in `dir`.
+    ///
+    /// Returns `None` if the product is not installed, which its script has then reported on
+    /// stderr.
+    ///
+    /// Fails if no ports are free or the script cannot be run.
     pub fn start(name: &str, dir: &Path) -> anyhow::Result<Option<Self>> {
-        // Each listener holds its port until all are known.
-        let held = (0..2 * MEMBERS)
+        // Find two free ports per member. All listeners stay open until the last one is bound, so
+        // the ports are distinct.
+        let listeners = (0..2 * MEMBERS)
             .map(|_| TcpListener::bind("127.0.0.1:0"))
             .collect::<Result<Vec<_>, _>>()?;
-        let ports = held
+        let ports = listeners
             .into_iter()
-            .map(|held| Ok(held.local_addr()?.port()))
+            .map(|listener| Ok(listener.local_addr()?.port()))
             .collect::<std::io::Result<Vec<_>>>()?;
+
         let mut command = script(name);
         command
             .arg(dir)
@@ -42,6 +50,8 @@ impl Peer {
             .stdin(Stdio::piped())
             .stdout(Stdio::piped());
         let mut script = command.spawn().with_context(|| format!("ops/lab/bench/peers/{name}"))?;
+
+        // The script prints the product's name once the cluster is up.
         let name = BufReader::new(script.stdout.take().context("it is piped")?)
             .lines()
             .next()
@@ -52,7 +62,7 @@ impl Peer {
 
 impl Drop for Peer {
     fn drop(&mut self) {
-        // Waiting closes the script's standard input, which ends it.
+        // `wait` closes the script's standard input, which makes the script exit.
         let _ = self.script.wait();
     }
 }

@@ -1,8 +1,8 @@
-//! `ops/bench files` and `ops/bench runs`: from a changed line on the operator's disk to masters
-//! and minions.
+//! `ops/bench files` and `ops/bench runs`: measure how long a changed line on the operator's disk
+//! takes to reach masters and minions.
 //!
-//! **Invariants.** Times are those of whole command lines, start included, and medians. A time
-//! counts only if every master or minion then gave the new content.
+//! Times are medians and cover whole `saltern` commands, including process start. A time only
+//! counts if every master or minion then returned the new content.
 
 use super::figure::{Aim, Figure, Side};
 use super::{Output, peer};
@@ -20,10 +20,10 @@ use tempfile::TempDir;
 
 const MASTERS: usize = 3;
 
-/// Files in each directory of the generated tree.
+/// The number of files in each directory of the generated file tree.
 const PER_DIR: usize = 100;
 
-/// One template of the pillar: an import, a lookup by grain, a loop and a condition.
+/// A typical pillar template, with an import, a lookup by grain, a loop and a condition.
 const PILLAR_TEMPLATE: &str = "{% from 'map.jinja' import defaults %}
 {{ sls }}:
   host: {{ grains.id }}
@@ -35,39 +35,44 @@ const PILLAR_TEMPLATE: &str = "{% from 'map.jinja' import defaults %}
 {%- endfor %}
 ";
 
-/// The file that changes.
+/// The path of the one file in the tree that the benchmarks change.
 const CHANGED: &str = "part-0/file-0";
 
-/// What `ops/bench files` and `ops/bench runs` may be told.
+/// The command-line arguments of `ops/bench files` and `ops/bench runs`.
 #[derive(Debug, Clone, clap::Args)]
 pub struct Arguments {
-    /// Files of the tree
+    /// Number of files in the generated tree
     #[arg(long, default_value_t = 20_000)]
     files: usize,
-    /// Minions of the swarm
+    /// Number of simulated minions
     #[arg(long, default_value_t = 300)]
     minions: usize,
-    /// Three rounds instead of seven
+    /// Run three rounds instead of seven
     #[arg(long)]
     quick: bool,
     /// With runs: measure stock Salt too, which jepsen/salt/setup installs
     #[arg(long)]
     peers: bool,
-    /// How figures are written
+    /// Output format
     #[arg(short, long, value_enum, default_value_t = Output::Table)]
     output: Output,
 }
 
-/// Three masters, one minion, and a tree that they have.
+/// A cluster of three masters and one minion, to which a generated file tree has been pushed.
 struct Testbed<'a> {
     cluster: Cluster,
     dir: TempDir,
     arguments: &'a Arguments,
 }
 
-/// `ops/bench files`.
+/// Runs `ops/bench files`, which measures how long one changed file of a large tree takes to reach
+/// all masters and all minions.
+///
+/// Fails if the cluster cannot be started, a command fails, or stale content is returned.
 pub async fn files(arguments: &Arguments) -> anyhow::Result<()> {
     let testbed = Testbed::up(arguments).await?;
+
+    // Change the file and read it from every master.
     let at_masters = testbed.median(|round| {
         let line = testbed.change("masters", round)?;
         (0..MASTERS).try_for_each(|master| {
@@ -77,6 +82,8 @@ pub async fn files(arguments: &Arguments) -> anyhow::Result<()> {
 
     testbed.print(Figure::new("one_file_on_three_masters_s", at_masters, "s"), Some(2.0));
     testbed.print(Figure::new("unchanged_push_s", testbed.median(|_| testbed.push())?, "s"), None);
+
+    // Change the file and read it on every minion.
     let swarm = testbed.swarm().await?;
     let url = format!("salt://{CHANGED}");
     let mut line = String::new();
@@ -91,6 +98,8 @@ pub async fn files(arguments: &Arguments) -> anyhow::Result<()> {
         Figure::new("one_file_on_minions_s", changed, "s").with_minions(arguments.minions),
         Some(10.0),
     );
+
+    // Read the file again without a change.
     let unchanged = testbed.median(|_| read(&line))?;
     testbed.print(
         Figure::new("unchanged_on_minions_s", unchanged, "s").with_minions(arguments.minions),
@@ -99,20 +108,26 @@ pub async fn files(arguments: &Arguments) -> anyhow::Result<()> {
     Ok(swarm.quit().await?)
 }
 
-/// `ops/bench runs`.
+/// Runs `ops/bench runs`, which measures state runs through the masters and pillar rendering.
+///
+/// Fails if the cluster cannot be started, a command fails, or a run has an unexpected result.
 pub async fn runs(arguments: &Arguments) -> anyhow::Result<()> {
     let testbed = Testbed::up(arguments).await?;
-    let three = |_| expect(&testbed.run("minion-1", &["state.apply", "three"])?, "Succeeded: 3", 1);
-    three(0)?;
-    let ours = testbed.median(three)?;
-    testbed.print(Figure::new("three_states_by_cli_ms", ours * 1e3, "ms"), Some(100.0));
 
+    // Apply three states on one minion. The first run only warms up.
+    let apply_three_states =
+        |_| expect(&testbed.run("minion-1", &["state.apply", "three"])?, "Succeeded: 3", 1);
+    apply_three_states(0)?;
+    let saltern_seconds = testbed.median(apply_three_states)?;
+    testbed.print(Figure::new("three_states_by_cli_ms", saltern_seconds * 1e3, "ms"), Some(100.0));
+
+    // Change one line and apply it on all simulated minions.
     let swarm = testbed.swarm().await?;
     let applied = testbed.median(|round| {
         let line = testbed.change("states", round)?;
         expect(&testbed.run("web-*", &["state.apply", "line"])?, "(changed=1)", arguments.minions)?;
-        let last = testbed.path(&format!("swarm/roots/web-{}/line", arguments.minions));
-        expect(&fs::read_to_string(last)?, &line, 1)
+        let last_minion_file = testbed.path(&format!("swarm/roots/web-{}/line", arguments.minions));
+        expect(&fs::read_to_string(last_minion_file)?, &line, 1)
     })?;
 
     testbed.print(
@@ -120,13 +135,14 @@ pub async fn runs(arguments: &Arguments) -> anyhow::Result<()> {
         Some(10.0),
     );
     swarm.quit().await?;
+
     testbed
         .print(Figure::new("pillar_of_60_templates_ms", testbed.pillar().await?, "ms"), Some(6.0));
 
     if arguments.peers {
         testbed.print(
             Figure::new("three_states_by_cli_ms", testbed.stock_salt()?, "ms")
-                .of_peer("salt", ours * 1e3),
+                .of_peer("salt", saltern_seconds * 1e3),
             None,
         );
     }
@@ -135,6 +151,8 @@ pub async fn runs(arguments: &Arguments) -> anyhow::Result<()> {
 }
 
 impl<'a> Testbed<'a> {
+    /// Starts the cluster, generates the file tree and pushes it. Prints how long that first push
+    /// took.
     async fn up(arguments: &'a Arguments) -> anyhow::Result<Self> {
         let dir = tempfile::Builder::new().prefix("saltern-bench-").tempdir()?;
         let master_extra =
@@ -148,10 +166,12 @@ impl<'a> Testbed<'a> {
         };
 
         let testbed = Self { cluster: Cluster::bring_up(plan, &mut |_| {}).await?, dir, arguments };
-        for at in 0..arguments.files {
+
+        // Generate the file tree, and the SLS files that the benchmarks apply.
+        for index in 0..arguments.files {
             testbed.write(
-                &format!("salt/part-{}/file-{at}", at / PER_DIR),
-                &format!("line {at}\n").repeat(40),
+                &format!("salt/part-{}/file-{index}", index / PER_DIR),
+                &format!("line {index}\n").repeat(40),
             )?;
         }
 
@@ -173,7 +193,8 @@ impl<'a> Testbed<'a> {
         Ok(testbed)
     }
 
-    /// A package, a template and a guarded command.
+    /// Writes `three.sls` into the directory `tree`. Its three states are a package, a templated
+    /// file, and a command guarded by `unless`.
     fn write_three(&self, tree: &str) -> anyhow::Result<()> {
         let out = self.path("out").display().to_string();
         let sls = format!(
@@ -185,8 +206,8 @@ impl<'a> Testbed<'a> {
         self.write(&format!("{tree}/three.jinja"), "{{ grains.id }}\n")
     }
 
-    /// Milliseconds of a request for a pillar. Its templates are compiled already, and this route
-    /// never takes a cached result.
+    /// Pushes a pillar of 60 templates and returns the median time of a request for it, in
+    /// milliseconds. The templates are already compiled, and this route never uses a cached result.
     async fn pillar(&self) -> anyhow::Result<f64> {
         let names: Vec<String> = (0..60).map(|number| format!("app{number}")).collect();
         names
@@ -214,24 +235,27 @@ impl<'a> Testbed<'a> {
         Ok(percentile(times, 50))
     }
 
-    /// Milliseconds of stock Salt for the same states, from a tree that has nothing else.
+    /// Returns the time in milliseconds that stock Salt takes to apply the same three states, from
+    /// a tree that contains nothing else.
     fn stock_salt(&self) -> anyhow::Result<f64> {
         self.write_three("stock/tree")?;
         let output =
             peer::script("salt").arg(self.path("stock")).arg("1").stderr(Stdio::inherit()).output();
         let output = output
             .context("ops/lab/bench/peers/salt: run this in the top directory of the clone")?;
-        let said = String::from_utf8(output.stdout)?;
-        Ok(said.split(' ').nth(1).context("ops/lab/bench/peers/salt gave no figure")?.parse()?)
+        let stdout = String::from_utf8(output.stdout)?;
+        Ok(stdout.split(' ').nth(1).context("ops/lab/bench/peers/salt gave no figure")?.parse()?)
     }
 
+    /// Starts the simulated minions and attaches them to the cluster.
     async fn swarm(&self) -> anyhow::Result<Swarm> {
         Swarm::attach(&self.cluster, self.path("swarm"), self.arguments.minions, "").await
     }
 
-    /// Changes the one file and pushes the tree. Gives the new line.
-    fn change(&self, word: &str, round: usize) -> anyhow::Result<String> {
-        let line = format!("changed for {word} in round {round}");
+    /// Writes a line that is unique to `label` and `round` into the changed file, pushes the tree,
+    /// and returns the line.
+    fn change(&self, label: &str, round: usize) -> anyhow::Result<String> {
+        let line = format!("changed for {label} in round {round}");
         self.write(&format!("salt/{CHANGED}"), &line)?;
         self.push().map(|()| line)
     }
@@ -240,27 +264,37 @@ impl<'a> Testbed<'a> {
         self.saltern(0, &["files", "push", &self.path("salt").to_string_lossy()]).map(drop)
     }
 
+    /// Runs the Salt function and arguments in `call` on the minions that match `target`, and
+    /// returns the command line's output.
     fn run(&self, target: &str, call: &[&str]) -> anyhow::Result<String> {
         self.saltern(0, &[&["run", "-t", "120", target], call].concat())
     }
 
-    fn saltern(&self, master: usize, words: &[&str]) -> anyhow::Result<String> {
+    /// Runs the `saltern` command line against one master, and returns its stderr followed by its
+    /// stdout. Fails if the command exits with an error.
+    fn saltern(&self, master: usize, args: &[&str]) -> anyhow::Result<String> {
         let fleet = &self.cluster.fleet;
         let server = format!("unix://{}", fleet.masters[master].socket().display());
         let output = Command::new(&fleet.binaries().cli)
-            .args(words)
+            .args(args)
             .env("SALTERN_SERVER", server)
             .output()?;
-        let said = String::from_utf8([output.stderr, output.stdout].concat())?;
-        ensure!(output.status.success(), "saltern {words:?}: {said:.2000}");
-        Ok(said)
+        let text = String::from_utf8([output.stderr, output.stdout].concat())?;
+        ensure!(output.status.success(), "saltern {args:?}: {text:.2000}");
+        Ok(text)
     }
 
+    /// Calls `work` with each round's number and returns the median duration of a call, in seconds.
     fn median(&self, mut work: impl FnMut(usize) -> anyhow::Result<()>) -> anyhow::Result<f64> {
-        let rounds = 0..if self.arguments.quick { 3 } else { 7 };
-        Ok(percentile(rounds.map(|round| seconds(|| work(round))).collect::<Result<_, _>>()?, 50))
+        let rounds = if self.arguments.quick { 3 } else { 7 };
+        let mut times = Vec::new();
+        for round in 0..rounds {
+            times.push(seconds(|| work(round))?);
+        }
+        Ok(percentile(times, 50))
     }
 
+    /// Prints `figure`, compared with the upper limit `at_most` if there is one.
     fn print(&self, figure: Figure, at_most: Option<f64>) {
         let aim = at_most.map(|limit| Aim::new(Side::AtMost, limit, figure.value));
         Figure { aim, ..figure }.print(self.arguments.output);
@@ -276,16 +310,18 @@ impl<'a> Testbed<'a> {
     }
 }
 
+/// Runs `work` and returns how long it took, in seconds.
 fn seconds(work: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<f64> {
     let clock = SystemClock::new();
     let began = clock.monotonic();
     work().map(|()| clock.monotonic().saturating_sub(began).as_secs_f64())
 }
 
-fn expect(said: &str, part: &str, times: usize) -> anyhow::Result<()> {
+/// Fails unless `part` occurs exactly `times` times in `output`.
+fn expect(output: &str, part: &str, times: usize) -> anyhow::Result<()> {
     ensure!(
-        said.matches(part).count() == times,
-        "{part:?} is not there {times} times: {said:.2000}"
+        output.matches(part).count() == times,
+        "{part:?} is not there {times} times: {output:.2000}"
     );
     Ok(())
 }

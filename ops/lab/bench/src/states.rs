@@ -1,9 +1,9 @@
-//! `ops/bench states`: a run with nothing to change, the rendering of many SLS, and a minion's
-//! memory after a run.
+//! `ops/bench states`: measures a state run with nothing to change, the rendering of many SLS
+//! files, and a minion's memory after a run.
 //!
-//! **Invariants.** Times are those of whole `salt-call` processes, start included. A time counts
-//! only if the run gave all its states and changed none. Only a temporary directory is written to:
-//! the packages that are asked for are installed already.
+//! Times cover whole `salt-call` processes, including their start. A time only counts if the run
+//! returned all its states and changed none. The benchmark writes only to a temporary directory,
+//! because its states name packages that are already installed.
 
 use super::Output;
 use super::figure::{Aim, Figure, Side};
@@ -22,23 +22,24 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-/// States of the run, a third each `file.managed`, `pkg.installed` and `cmd.run` with `unless`.
+/// The number of states in the measured run. A third each are `file.managed`, `pkg.installed`, and
+/// `cmd.run` with `unless`.
 const STATES: usize = 200;
 
-/// SLS that are rendered and compiled.
+/// The number of SLS files that are rendered and compiled.
 const SLS: usize = 1000;
 
-/// Runs of which the median is taken.
+/// The number of timed runs from which the median is taken.
 const ROUNDS: usize = 7;
 
-/// The map that each generated SLS imports, as formulas do.
+/// The `map.jinja` that each generated SLS file imports, as Salt formulas do.
 const MAP: &str = "{% load_yaml as by_family %}
 default: {user: root, port: 80, modules: [auth, cache, log], options: {workers: 4, keepalive: 65}}
 Debian: {user: www-data}
 {% endload %}
 {% set app = salt['grains.filter_by'](by_family, base='default', merge=salt['pillar.get']('app', {})) %}";
 
-/// One generated SLS.
+/// The content of each generated SLS file.
 const PART: &str = "{% from 'map.jinja' import app with context %}
 {{ sls }}: {pkg.installed: [], service.running: [require: [pkg: {{ sls }}]]}
 {% for module in app.modules %}
@@ -48,46 +49,56 @@ const PART: &str = "{% from 'map.jinja' import app with context %}
     - watch_in: [service: {{ sls }}]
 {% endfor %}";
 
-/// What `ops/bench states` may be told.
+/// The command-line arguments of `ops/bench states`.
 #[derive(Debug, Clone, clap::Args)]
 pub struct Arguments {
     /// Measure stock Salt too, which jepsen/salt/setup installs
     #[arg(long)]
     peers: bool,
-    /// A directory of public formulas, which are rendered besides the generated tree
+    /// A directory of public Salt formulas to render in addition to the generated tree
     #[arg(long, env = "SALTERN_FORMULAS")]
     formulas: Option<PathBuf>,
-    /// How figures are written
+    /// Output format
     #[arg(short, long, value_enum, default_value_t = Output::Table)]
     output: Output,
 }
 
-/// Measures, writing each figure as it is known.
+/// Runs the state benchmarks and prints each measurement as soon as it is taken.
+///
+/// Fails if a program cannot be run or a state run has an unexpected result.
 pub async fn run(arguments: &Arguments) -> anyhow::Result<()> {
     let temporary = tempfile::Builder::new().prefix("saltern-bench-").tempdir()?;
     let dir = temporary.path();
     let roots = lay_out(dir)?;
-    let put = |name: &str, value, unit, aim: Option<(Side, f64)>| {
+    let print = |name: &str, value, unit, aim: Option<(Side, f64)>| {
         let aim = aim.map(|(side, limit)| Aim::new(side, limit, value));
         Figure { aim, ..Figure::new(name, value, unit) }.print(arguments.output);
     };
-    let ours = unchanged_run(salt_call(dir)?)?;
-    put("states_200_unchanged_ms", ours * 1e3, "ms", None);
+
+    // Time a run in which nothing needs to change.
+    let saltern_seconds = unchanged_run(salt_call(dir)?)?;
+    print("states_200_unchanged_ms", saltern_seconds * 1e3, "ms", None);
 
     if arguments.peers {
-        let theirs = unchanged_run(stock_salt_call(dir)?)?;
-        Figure::new("states_200_unchanged_ms", theirs * 1e3, "ms")
-            .of_peer("salt", ours * 1e3)
+        let salt_seconds = unchanged_run(stock_salt_call(dir)?)?;
+        Figure::new("states_200_unchanged_ms", salt_seconds * 1e3, "ms")
+            .of_peer("salt", saltern_seconds * 1e3)
             .print(arguments.output);
-        put("states_200_times_faster", theirs / ours, "x", Some((Side::AtLeast, 30.0)));
+        print(
+            "states_200_times_faster",
+            salt_seconds / saltern_seconds,
+            "x",
+            Some((Side::AtLeast, 30.0)),
+        );
     }
 
+    // Time the rendering and compiling of many SLS files.
     let (seconds, names) = timed(salt_call(dir)?.arg("state.show_states"))?;
     ensure!(names.as_array().map(Vec::len) == Some(SLS), "not all SLS were compiled: {names}");
-    put("compile_1000_generated_sls_s", seconds, "s", Some((Side::AtMost, 5.0)));
+    print("compile_1000_generated_sls_s", seconds, "s", Some((Side::AtMost, 5.0)));
 
     if let Some(formulas) = &arguments.formulas {
-        put(
+        print(
             "compile_1000_formula_sls_s",
             compile_formulas(dir, formulas)?,
             "s",
@@ -95,7 +106,7 @@ pub async fn run(arguments: &Arguments) -> anyhow::Result<()> {
         );
     }
 
-    put(
+    print(
         "minion_after_run_pss_mib",
         memory_after_run(dir, roots).await?,
         "MiB",
@@ -105,29 +116,32 @@ pub async fn run(arguments: &Arguments) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Writes the tree and both configurations, and gives the lines that those share.
+/// Writes the state tree and the minion configurations for Saltern and for stock Salt into `dir`.
+/// Returns the configuration lines that both share, which set the file and pillar roots.
 fn lay_out(dir: &Path) -> anyhow::Result<String> {
     let tree = dir.join("salt");
-    let shown = dir.display();
-    let listed = Command::new("dpkg-query")
+    let root = dir.display();
+
+    // Name only packages that are already installed (status `ii`), so that the run changes nothing.
+    let packages = Command::new("dpkg-query")
         .args(["-Wf", "${db:Status-Abbrev}${Package}\n"])
         .output()
         .context("dpkg-query")?;
 
-    let listed = String::from_utf8(listed.stdout)?;
-    let states = listed
+    let packages = String::from_utf8(packages.stdout)?;
+    let states = packages
         .lines()
         .filter_map(|line| line.strip_prefix("ii "))
         .cycle()
         .enumerate()
-        .flat_map(|(at, package)| {
+        .flat_map(|(index, package)| {
             [
                 format!(
-                    "{shown}/file-{at}: {{file.managed: [contents: line {at}, mode: '0644']}}\n"
+                    "{root}/file-{index}: {{file.managed: [contents: line {index}, mode: '0644']}}\n"
                 ),
-                format!("package-{at}: {{pkg.installed: [name: {package}]}}\n"),
+                format!("package-{index}: {{pkg.installed: [name: {package}]}}\n"),
                 format!(
-                    "touch {shown}/mark-{at}: {{cmd.run: [unless: test -e {shown}/mark-{at}]}}\n"
+                    "touch {root}/mark-{index}: {{cmd.run: [unless: test -e {root}/mark-{index}]}}\n"
                 ),
             ]
         });
@@ -136,17 +150,19 @@ fn lay_out(dir: &Path) -> anyhow::Result<String> {
     fs::write(tree.join("unchanged.sls"), states.take(STATES).collect::<String>())?;
     fs::write(tree.join("top.sls"), "base: {'*': [parts.*]}")?;
     fs::write(tree.join("map.jinja"), MAP)?;
-    (0..SLS).try_for_each(|at| fs::write(tree.join(format!("parts/app{at}.sls")), PART))?;
+    (0..SLS).try_for_each(|index| fs::write(tree.join(format!("parts/app{index}.sls")), PART))?;
+
     let roots = format!(
         "file_client: local\n\
-         file_roots: {{base: [{shown}/salt]}}\n\
-         pillar_roots: {{base: [{shown}/pillar]}}\n"
+         file_roots: {{base: [{root}/salt]}}\n\
+         pillar_roots: {{base: [{root}/pillar]}}\n"
     );
-    fs::write(dir.join("minion.yaml"), format!("{roots}id: bench\ndata_dir: {shown}/data\n"))?;
-    fs::write(dir.join("minion"), format!("{roots}id: bench\nroot_dir: {shown}/stock\n"))?;
+    fs::write(dir.join("minion.yaml"), format!("{roots}id: bench\ndata_dir: {root}/data\n"))?;
+    fs::write(dir.join("minion"), format!("{roots}id: bench\nroot_dir: {root}/stock\n"))?;
     Ok(roots)
 }
 
+/// Returns a command that runs Saltern's masterless `salt-call` with the configuration in `dir`.
 fn salt_call(dir: &Path) -> anyhow::Result<Command> {
     let mut command = Command::new(Binaries::find()?.cli);
     command
@@ -156,6 +172,8 @@ fn salt_call(dir: &Path) -> anyhow::Result<Command> {
     Ok(command)
 }
 
+/// Installs stock Salt and returns a command that runs its masterless `salt-call` with the
+/// configuration in `dir`.
 fn stock_salt_call(dir: &Path) -> anyhow::Result<Command> {
     let setup = Command::new("jepsen/salt/setup")
         .stderr(Stdio::inherit())
@@ -170,7 +188,8 @@ fn stock_salt_call(dir: &Path) -> anyhow::Result<Command> {
     Ok(command)
 }
 
-/// Seconds and return of one call.
+/// Runs a `salt-call` command and returns its duration in seconds and the function's return value.
+/// Fails if the command exits with an error or prints invalid JSON.
 fn timed(command: &mut Command) -> anyhow::Result<(f64, Value)> {
     let clock = SystemClock::new();
     let began = clock.monotonic();
@@ -184,6 +203,7 @@ fn timed(command: &mut Command) -> anyhow::Result<(f64, Value)> {
     Ok((seconds, serde_json::from_slice::<Value>(&output.stdout)?["local"].take()))
 }
 
+/// Fails unless every state of the measured run succeeded without changes.
 fn check_unchanged(run: &Value) -> anyhow::Result<()> {
     let states = run.as_object().into_iter().flat_map(|states| states.values());
     let unchanged =
@@ -192,19 +212,26 @@ fn check_unchanged(run: &Value) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The median seconds of a run, after one that makes the files and warms the caches.
+/// Returns the median duration, in seconds, of a state run that changes nothing. An untimed first
+/// run creates the files and warms the caches.
 fn unchanged_run(mut command: Command) -> anyhow::Result<f64> {
     timed(command.args(["state.apply", "unchanged"]))?;
-    let rounds = (0..ROUNDS).map(|_| {
-        timed(&mut command).and_then(|(seconds, run)| check_unchanged(&run).map(|()| seconds))
-    });
-    let mut rounds = rounds.collect::<anyhow::Result<Vec<f64>>>()?;
-    rounds.sort_by(f64::total_cmp);
-    Ok(rounds[ROUNDS / 2])
+
+    let mut times = Vec::new();
+    for _ in 0..ROUNDS {
+        let (seconds, run) = timed(&mut command)?;
+        check_unchanged(&run)?;
+        times.push(seconds);
+    }
+
+    times.sort_by(f64::total_cmp);
+    Ok(times[ROUNDS / 2])
 }
 
-/// Seconds for [`SLS`] files of formulas: all formulas as one run, in new processes until so many
-/// files have given states.
+/// Returns the time in seconds to compile 1,000 SLS files of the real formulas in `formulas`.
+///
+/// One process compiles all formulas together. That is repeated until enough files have been
+/// compiled, counting only files that contribute states.
 fn compile_formulas(dir: &Path, formulas: &Path) -> anyhow::Result<f64> {
     let mut command = salt_call(dir)?;
     let mut names = Vec::new();
@@ -218,16 +245,19 @@ fn compile_formulas(dir: &Path, formulas: &Path) -> anyhow::Result<f64> {
         command.arg("--file-root").arg(formula.path());
     }
 
+    // Compile once to count the SLS files that contribute states.
     let (_, low) = timed(command.args(["state.show_low_sls", &names.join(",")]))?;
     let files = low.as_array().into_iter().flatten().flat_map(|state| {
         state["__sls_included_from__"].as_array().into_iter().flatten().chain([&state["__sls__"]])
     });
     let count = files.map(Value::as_str).collect::<BTreeSet<_>>().len();
     ensure!(count > 0, "{} holds no formula with states", formulas.display());
+
     (0..SLS.div_ceil(count)).map(|_| Ok(timed(&mut command)?.0)).sum()
 }
 
-/// MiB of a minion that has had the run as a job from its master.
+/// Starts a one-master cluster, runs the measured states on its minion as a job, and returns the
+/// minion's memory afterwards, in MiB. `roots` is the configuration of the minion's file roots.
 async fn memory_after_run(dir: &Path, roots: String) -> anyhow::Result<f64> {
     let plan = Plan {
         masters: 1,

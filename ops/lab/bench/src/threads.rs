@@ -1,24 +1,25 @@
-//! What the threads of a process have used, as the kernel's scheduler counts it
+//! Reads the CPU usage of a process's threads from the kernel's scheduler statistics
 //! (`/proc/PID/task/TID/schedstat`).
 
 use procfs::process::{Process, Task};
 use std::collections::BTreeMap;
 
-/// What threads have used.
+/// The CPU usage of one thread or a group of threads.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Usage {
-    /// Time on a processor, in nanoseconds.
+    /// The time spent on a CPU, in nanoseconds.
     pub processor_ns: u64,
-    /// How often they were put on a processor: context switches.
+    /// The number of context switches: times that a thread was scheduled onto a CPU.
     pub switches: u64,
 }
 
-/// The counters of some processes at one moment, by the name and the id of each thread.
+/// A snapshot of the CPU counters of all threads of some processes, keyed by thread name and id.
 #[derive(Debug, Clone, Default)]
 pub struct Threads(BTreeMap<(String, u32), Usage>);
 
 impl Threads {
-    /// Reads them; a thread that ends meanwhile is left out.
+    /// Reads the counters of all threads of the processes with the given ids. Omits a thread that
+    /// exits meanwhile.
     pub fn of(processes: impl IntoIterator<Item = u32>) -> Self {
         let threads = processes
             .into_iter()
@@ -27,7 +28,8 @@ impl Threads {
         Self(threads.filter_map(|thread| read(&thread.ok()?)).collect())
     }
 
-    /// What the threads of each name have used since `before`; those that never ran are left out.
+    /// Returns the CPU usage since the snapshot `before`, summed by thread name. Omits names whose
+    /// threads did not run.
     pub fn since(&self, before: &Self) -> BTreeMap<String, Usage> {
         let mut by_name = BTreeMap::<String, Usage>::new();
         for (thread, now) in &self.0 {

@@ -1,4 +1,4 @@
-//! What a quiet cluster does, and what it costs.
+//! Measures the memory, latency and throughput of a small cluster without faults.
 
 use super::MINIONS;
 use super::figure::Figure;
@@ -10,16 +10,18 @@ use saltern_wire::io::Clock;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-/// Times that the command line is run.
+/// The number of timed runs of the command line.
 const CLI_RUNS: usize = 20;
 
-/// Jobs of the throughput measurement, submitted without waiting for one another.
+/// The number of jobs in the throughput measurement. They are submitted without waiting for
+/// returns.
 const JOBS: usize = 250;
 
-/// Submitters of the throughput measurement.
+/// The number of concurrent clients that submit jobs in the throughput measurement.
 const SUBMITTERS: usize = 8;
 
-/// Proportional set sizes of idle processes: the median minion and the largest master.
+/// Measures the memory (proportional set size, in MiB) of the median minion and the largest master
+/// of an idle cluster.
 pub fn memory(cluster: &Cluster) -> Vec<Figure> {
     let of_minions =
         cluster.fleet.minions.iter().filter_map(|minion| minion.process.as_ref()?.memory_kib());
@@ -34,31 +36,47 @@ pub fn memory(cluster: &Cluster) -> Vec<Figure> {
     ]
 }
 
-/// Wall time of `saltern run '*' test.ping`, process start included.
+/// Measures the wall time of `saltern run '*' test.ping`, including process start. Returns the
+/// median and the maximum, in milliseconds.
+///
+/// Fails if the command cannot be run or exits with an error.
 pub async fn ping_by_cli(cluster: &Cluster, clock: &impl Clock) -> anyhow::Result<Vec<Figure>> {
-    let mut walls = Vec::new();
+    let mut wall_times_ms = Vec::new();
     for _ in 0..CLI_RUNS {
         let mut command = Command::new(&cluster.fleet.binaries().cli);
         command.args(["run", "*", "test.ping"]).env("SALTERN_SERVER", cluster.fleet.server_list());
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
         let started = clock.monotonic();
         let status = tokio::task::spawn_blocking(move || command.status()).await??;
-        walls.push((clock.monotonic().saturating_sub(started)).as_secs_f64() * 1e3);
+        wall_times_ms.push((clock.monotonic().saturating_sub(started)).as_secs_f64() * 1e3);
         anyhow::ensure!(status.success(), "saltern run '*' test.ping failed: {status}");
     }
 
     Ok(vec![
-        Figure::new(format!("test_ping_cli_{MINIONS}_ms_p50"), percentile(walls.clone(), 50), "ms"),
-        Figure::new(format!("test_ping_cli_{MINIONS}_ms_max"), percentile(walls, 100), "ms"),
+        Figure::new(
+            format!("test_ping_cli_{MINIONS}_ms_p50"),
+            percentile(wall_times_ms.clone(), 50),
+            "ms",
+        ),
+        Figure::new(
+            format!("test_ping_cli_{MINIONS}_ms_max"),
+            percentile(wall_times_ms, 100),
+            "ms",
+        ),
     ])
 }
 
-/// Returns per second that are committed while many `test.ping` jobs run at once on all minions.
+/// Measures how many minion returns the cluster commits per second while many `test.ping` jobs run
+/// on all minions at once.
+///
+/// Fails if a job cannot be submitted or a minion does not return.
 pub async fn returns_per_second(
     cluster: &Cluster,
     clock: &(impl Clock + Clone),
 ) -> anyhow::Result<Figure> {
     let started = clock.monotonic();
+
+    // Submit the jobs concurrently, spread over all masters.
     let mut submitters = tokio::task::JoinSet::new();
     for number in 0..SUBMITTERS {
         let mut client = cluster.client(number % cluster.fleet.masters.len());
@@ -76,6 +94,7 @@ pub async fn returns_per_second(
         jids.extend(submitted??);
     }
 
+    // Wait until every minion has returned every job.
     let mut client = cluster.client(0);
     let mut returned = 0;
     for jid in &jids {
@@ -85,9 +104,7 @@ pub async fn returns_per_second(
     }
 
     let took = clock.monotonic().saturating_sub(started).as_secs_f64();
-    let rate = (returned as f64 / took)
-        .is_finite()
-        .then_some(returned as f64 / took)
-        .context("it took some time")?;
+    let rate = returned as f64 / took;
+    let rate = rate.is_finite().then_some(rate).context("it took some time")?;
     Ok(Figure::new(format!("returns_committed_{MINIONS}_minions_per_s"), rate, "returns/s"))
 }

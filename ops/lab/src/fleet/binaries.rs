@@ -1,21 +1,21 @@
-//! Where the programs are: beside the running one, as cargo and packages both put them.
+//! Finds Saltern's programs next to the running one, where both Cargo and the packages put them.
 
 use std::path::{Path, PathBuf};
 
-/// The programs of a release.
+/// The paths of the programs of a Saltern release.
 #[derive(Debug, Clone)]
 pub struct Binaries {
-    /// `saltern`
+    /// The path of the `saltern` command line.
     pub cli: PathBuf,
-    /// `saltern-master`
+    /// The path of `saltern-master`.
     pub master: PathBuf,
-    /// `saltern-minion`
+    /// The path of `saltern-minion`.
     pub minion: PathBuf,
-    /// `saltern-swarm`
+    /// The path of `saltern-swarm`, which simulates many minions.
     pub swarm: PathBuf,
 }
 
-/// A program is not where it should be.
+/// The error for a Saltern program that was not found next to the running program.
 #[derive(Debug, thiserror::Error)]
 #[error(
     "{name} is not beside this program (in {dir}): build it with `cargo build --workspace --bins`"
@@ -26,18 +26,20 @@ pub struct MissingBinary {
 }
 
 impl Binaries {
-    /// Looks beside the running program, and one directory up, where cargo keeps the programs that
-    /// belong to a test.
+    /// Finds all programs in the directory of the running program or in its parent. The parent is
+    /// where Cargo puts them when the running program is a test.
+    ///
+    /// Fails if any program is missing.
     pub fn find() -> Result<Self, MissingBinary> {
         let exe = std::env::current_exe().unwrap_or_default();
-        let beside = exe.parent().unwrap_or(Path::new(".")).to_path_buf();
-        let above = beside.parent().unwrap_or(Path::new(".")).to_path_buf();
+        let exe_dir = exe.parent().unwrap_or(Path::new(".")).to_path_buf();
+        let parent_dir = exe_dir.parent().unwrap_or(Path::new(".")).to_path_buf();
         let find = |name: &'static str| {
-            let candidates = [beside.join(name), above.join(name)];
+            let candidates = [exe_dir.join(name), parent_dir.join(name)];
             let found = candidates
                 .into_iter()
                 .find(|path| path.is_file() && !path.with_file_name("").ends_with("deps"));
-            found.ok_or_else(|| MissingBinary { name, dir: beside.clone() })
+            found.ok_or_else(|| MissingBinary { name, dir: exe_dir.clone() })
         };
 
         Ok(Self {

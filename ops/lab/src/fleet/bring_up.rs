@@ -1,8 +1,8 @@
-//! From an empty directory to a cluster that runs commands: initialised, joined, minions accepted
-//! and connected.
+//! Turns an empty directory into a working cluster: bootstraps the first master, joins the others,
+//! and accepts and connects the minions.
 //!
-//! Every step waits for what the masters say, with one deadline, and fails with the name and log of
-//! the process that ended or the condition that did not come true.
+//! Every step polls the masters' API with a timeout. An error names either the process that exited,
+//! with its log, or the condition that never became true.
 
 use crate::fleet::{Fleet, FleetError, Plan};
 use saltern_client::Client;
@@ -18,66 +18,70 @@ use saltern_wire::master::MasterState;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Pause between two looks at a condition.
+/// The pause between two checks of a condition.
 const POLL: Duration = Duration::from_millis(25);
 
-/// How long one condition may take to come true. Two busy cores start a whole cluster in a fraction
-/// of it.
+/// The longest wait for one condition. Even two busy cores start a whole cluster in a fraction of
+/// this time.
 const PATIENCE: Duration = Duration::from_secs(120);
 
-/// Why a cluster does not come up.
+/// An error in starting a local test cluster, or in waiting for it to reach some state.
 #[derive(Debug, thiserror::Error)]
 pub enum UpError {
-    /// A process or file failed.
+    /// A process could not be started or a file could not be written.
     #[error(transparent)]
     Fleet(#[from] FleetError),
-    /// A master refused.
+    /// An API request to a master failed.
     #[error("{what}: {cause}")]
     Refused {
-        /// What was asked.
+        /// A description of the request.
         what: String,
-        /// What it said.
+        /// The error message.
         cause: String,
     },
-    /// A process ended.
+    /// A master or minion is not running. The message includes the end of its log if it exited.
     #[error("{0}")]
     Ended(String),
-    /// A condition did not come true.
+    /// A condition did not become true in time.
     #[error("waited {seconds} s for {what} in vain; last seen: {seen}")]
     Waited {
-        /// For what.
+        /// A description of the awaited condition.
         what: String,
-        /// How long, in seconds.
+        /// The duration of the wait, in seconds.
         seconds: u64,
-        /// What was seen instead.
+        /// The last response or error that was received.
         seen: String,
     },
 }
 
-/// A cluster of real processes that works.
+/// A running local test cluster of real master and minion processes.
 pub struct Cluster {
-    /// The processes.
+    /// The cluster's master and minion processes.
     pub fleet: Fleet,
-    /// What minions pin.
+    /// The fingerprint of the cluster's CA, which minions pin.
     pub ca_fingerprint: String,
 }
 
-/// What is happening while a cluster comes up.
+/// A callback that receives a progress message at each step while a cluster starts.
 pub type Narrate<'a> = &'a mut (dyn FnMut(&str) + Send);
 
 impl Cluster {
-    /// Brings `plan` up: masters joined and voting, keys accepted through the first master, every
-    /// minion connected.
-    pub async fn bring_up(plan: Plan, narrate: Narrate<'_>) -> Result<Self, UpError> {
-        let mut cluster = Self::bring_up_masters(plan, narrate).await?;
-        cluster.add_minions(narrate).await?;
+    /// Starts the cluster that `plan` describes. Returns once all masters vote, all keys are
+    /// accepted and every minion is connected.
+    ///
+    /// Fails if a process cannot be started or exits, a request fails, or a step times out.
+    pub async fn bring_up(plan: Plan, progress: Narrate<'_>) -> Result<Self, UpError> {
+        let mut cluster = Self::bring_up_masters(plan, progress).await?;
+        cluster.add_minions(progress).await?;
         Ok(cluster)
     }
 
-    /// Brings the masters of `plan` up and leaves its minions for later.
-    pub async fn bring_up_masters(plan: Plan, narrate: Narrate<'_>) -> Result<Self, UpError> {
+    /// Starts the masters of `plan` and waits until all of them vote. The minions are not started.
+    ///
+    /// Fails if a process cannot be started or exits, a request fails, or a step times out.
+    pub async fn bring_up_masters(plan: Plan, progress: Narrate<'_>) -> Result<Self, UpError> {
         let mut fleet = Fleet::lay_out(plan)?;
-        narrate("making the cluster: saltern-master init");
+        progress("making the cluster: saltern-master init");
         let ca_fingerprint = fleet.init()?;
         fleet.start_master(0)?;
         let mut cluster = Self { fleet, ca_fingerprint };
@@ -87,11 +91,12 @@ impl Cluster {
             })
             .await?;
 
+        // Join the other masters with one shared token.
         let others = cluster.fleet.masters.len() - 1;
         if others > 0 {
             let token = cluster.join_token(cast::saturating::<u32>(others)).await?;
             for number in 1..=others {
-                narrate(&format!(
+                progress(&format!(
                     "joining {}: saltern-master join",
                     cluster.fleet.masters[number].name
                 ));
@@ -100,30 +105,33 @@ impl Cluster {
             }
         }
 
-        narrate("waiting until every master votes");
+        progress("waiting until every master votes");
         cluster.wait_for_voters(others + 1).await?;
         Ok(cluster)
     }
 
     /// Starts every minion of the plan, accepts their keys through the first master, and waits
-    /// until they are connected.
-    pub async fn add_minions(&mut self, narrate: Narrate<'_>) -> Result<(), UpError> {
+    /// until they are connected and have reported their grains.
+    ///
+    /// Fails if a process cannot be started or exits, a request fails, or a step times out.
+    pub async fn add_minions(&mut self, progress: Narrate<'_>) -> Result<(), UpError> {
         let count = self.fleet.minions.len();
-        narrate(&format!("starting {count} minions"));
+        progress(&format!("starting {count} minions"));
         for number in 0..count {
             self.fleet.write_minion(number, &self.ca_fingerprint)?;
             self.fleet.start_minion(number)?;
         }
 
-        narrate("waiting for their keys");
-        let wanted = count;
+        progress("waiting for their keys");
         self.wait(0, "every key to be pending", "/v1/keys", move |keys: &Vec<KeyView>| {
-            keys.iter().filter(|key| key.state == KeyState::Pending).count() == wanted
+            keys.iter().filter(|key| key.state == KeyState::Pending).count() == count
         })
         .await?;
-        narrate("accepting them on master-1: saltern key accept --all");
+
+        progress("accepting them on master-1: saltern key accept --all");
         self.accept_all(0).await?;
-        narrate("waiting until every minion is connected and has told its grains");
+
+        progress("waiting until every minion is connected and has told its grains");
         for number in 0..self.fleet.masters.len() {
             self.wait_for_connected(number, count).await?;
         }
@@ -131,48 +139,54 @@ impl Cluster {
         self.wait_for_grains(0).await
     }
 
-    /// A client of one master only, over its unix socket.
+    /// Returns an API client for only the master with index `number`, over its Unix socket.
     pub fn client(&self, number: usize) -> Client {
         self.client_of(&[number])
     }
 
-    /// A client that goes on to the next of these masters by itself.
+    /// Returns an API client that fails over between the masters with the given indexes.
     pub fn client_of(&self, numbers: &[usize]) -> Client {
         let server = |number: &usize| Server::Unix(self.fleet.masters[*number].socket());
         Client::new(numbers.iter().map(server).collect(), Arc::new(SystemEntropy), None)
     }
 
-    /// A join token for `uses` masters.
+    /// Creates a join token that `uses` masters can use within ten minutes.
+    ///
+    /// Fails with `Refused` if the request to the first master fails.
     pub async fn join_token(&self, uses: u32) -> Result<String, UpError> {
         let request = JoinTokenRequest { ttl_ms: 600_000, uses };
-        let answer =
+        let response =
             self.client(0).post::<_, JoinTokenView>("/v1/cluster/join-token", &request).await;
         let refused = |error: saltern_client::ClientError| UpError::Refused {
             what: "asking for a join token".into(),
             cause: error.to_string(),
         };
-        answer.map(|answer| answer.value.token).map_err(refused)
+        response.map(|response| response.value.token).map_err(refused)
     }
 
-    /// Accepts every pending key through one master, or another one while that starts anew: masters
-    /// do when a busy machine makes them take another profile.
+    /// Accepts every pending key through the master with index `number`. Falls back to the other
+    /// masters, because a master restarts when a busy machine makes it change its timing profile.
+    ///
+    /// Fails with `Refused` if the request fails.
     pub async fn accept_all(&self, number: usize) -> Result<KeyChanges, UpError> {
         let decision = KeyDecision { select: KeySelection::All, include_decided: false };
         let all = 0..self.fleet.masters.len();
         let numbers: Vec<usize> =
             std::iter::once(number).chain(all.filter(|other| *other != number)).collect();
-        let answer =
+        let response =
             self.client_of(&numbers).post::<_, KeyChanges>("/v1/keys/accept", &decision).await;
-        answer.map(|answer| answer.value).map_err(|error| UpError::Refused {
+        response.map(|response| response.value).map_err(|error| UpError::Refused {
             what: "accepting keys".into(),
             cause: error.to_string(),
         })
     }
 
-    /// Waits until `count` masters vote, and have finished joining, as every running master sees
-    /// it, and each of these has a quorum.
+    /// Waits until every running master has a quorum and reports exactly `count` voters that are
+    /// reachable and have finished joining.
+    ///
+    /// Fails if a process exits or the wait times out.
     pub async fn wait_for_voters(&mut self, count: usize) -> Result<(), UpError> {
-        let votes = move |status: &ClusterStatus| {
+        let has_all_voters = move |status: &ClusterStatus| {
             let voting = status
                 .members
                 .iter()
@@ -184,29 +198,31 @@ impl Cluster {
         for number in 0..self.fleet.masters.len() {
             if self.fleet.masters[number].process.is_some() {
                 let what = format!("{count} masters to vote, as master {} sees it", number + 1);
-                let seen = self.wait(
+                let wait = self.wait(
                     number,
                     &what,
                     "/v1/cluster/status",
-                    move |status: &ClusterStatus| votes(status) && status.quorum,
+                    move |status: &ClusterStatus| has_all_voters(status) && status.quorum,
                 );
-                seen.await?;
+                wait.await?;
             }
         }
 
         Ok(())
     }
 
-    /// Waits until one master that was started serves again: it has a quorum, and has caught up as
-    /// far as a majority confirms. Fails at once if it has ended; other members may be down.
+    /// Waits until the master with index `number` has a quorum and has caught up with the majority,
+    /// and returns its status. Other masters may be down.
+    ///
+    /// Fails at once if this master is not running, and after `within` if it does not serve.
     pub async fn wait_for_serving(
         &mut self,
         number: usize,
         within: Duration,
     ) -> Result<ClusterStatus, UpError> {
         let name = self.fleet.masters[number].name.clone();
-        let mut seen = String::from("nothing");
-        let look = async {
+        let mut last_seen = String::from("nothing");
+        let poll = async {
             loop {
                 let process = self.fleet.masters[number].process.as_mut();
                 match process.map(|process| process.ended()) {
@@ -215,33 +231,37 @@ impl Cluster {
                     Some(None) => {}
                 }
 
+                // A consistent read only succeeds once a majority has confirmed that the master is
+                // up to date.
                 match self
                     .client(number)
                     .get::<ClusterStatus>("/v1/cluster/status", "consistent=true")
                     .await
                 {
-                    Ok(answer) if answer.value.quorum && answer.stale_ms.is_none() => {
-                        return Ok(answer.value);
+                    Ok(response) if response.value.quorum && response.stale_ms.is_none() => {
+                        return Ok(response.value);
                     }
-                    Ok(answer) => seen = format!("{:?}", answer.value),
-                    Err(error) => seen = error.to_string(),
+                    Ok(response) => last_seen = format!("{:?}", response.value),
+                    Err(error) => last_seen = error.to_string(),
                 }
 
                 tokio::time::sleep(POLL).await;
             }
         };
 
-        match tokio::time::timeout(within, look).await {
-            Ok(found) => found,
+        match tokio::time::timeout(within, poll).await {
+            Ok(result) => result,
             Err(_) => Err(UpError::Waited {
                 what: format!("{name} to serve"),
                 seconds: within.as_secs(),
-                seen,
+                seen: last_seen,
             }),
         }
     }
 
-    /// Waits until one master counts `count` connected minions.
+    /// Waits until the master with index `number` reports exactly `count` connected minions.
+    ///
+    /// Fails if a process exits or the wait times out.
     pub async fn wait_for_connected(&mut self, number: usize, count: usize) -> Result<(), UpError> {
         let what = format!("{count} minions to be connected");
         let all = move |list: &MinionList| {
@@ -251,7 +271,9 @@ impl Cluster {
         self.wait(number, &what, "/v1/minions", all).await.map(drop)
     }
 
-    /// Waits until one master knows the grains of every minion.
+    /// Waits until the master with index `number` has the grains of every minion.
+    ///
+    /// Fails if a process exits or the wait times out.
     pub async fn wait_for_grains(&mut self, number: usize) -> Result<(), UpError> {
         for minion in 0..self.fleet.minions.len() {
             let id = self.fleet.minions[minion].id.clone();
@@ -267,43 +289,50 @@ impl Cluster {
     async fn wait_for_status(
         &mut self,
         what: &str,
-        met: impl Fn(&ClusterStatus) -> bool,
+        condition: impl Fn(&ClusterStatus) -> bool,
     ) -> Result<(), UpError> {
-        self.wait(0, what, "/v1/cluster/status", met).await.map(drop)
+        self.wait(0, what, "/v1/cluster/status", condition).await.map(drop)
     }
 
-    /// Asks one master for `path` until `met`, and returns what it said then.
+    /// Polls the API `path` of the master with index `number` until the response meets `condition`,
+    /// and returns that response. `what` describes the condition for error messages.
+    ///
+    /// Fails if any process of the cluster exits, or after two minutes.
     pub async fn wait<T>(
         &mut self,
         number: usize,
         what: &str,
         path: &str,
-        met: impl Fn(&T) -> bool,
+        condition: impl Fn(&T) -> bool,
     ) -> Result<T, UpError>
     where
         T: serde::de::DeserializeOwned + std::fmt::Debug,
     {
-        let mut seen = String::from("nothing");
-        let look = async {
+        let mut last_seen = String::from("nothing");
+        let poll = async {
             loop {
                 if let Some(ended) = self.fleet.first_dead() {
                     return Err(UpError::Ended(ended));
                 }
 
-                // A client a look: one that has walked backs off, and a master that starts is not
-                // there at first.
+                // Use a new client for each poll. A starting master is unreachable at first, and a
+                // client that has failed to connect backs off.
                 match self.client(number).get::<T>(path, "").await {
-                    Ok(answer) if met(&answer.value) => return Ok(answer.value),
-                    Ok(answer) => seen = format!("{:?}", answer.value),
-                    Err(error) => seen = error.to_string(),
+                    Ok(response) if condition(&response.value) => return Ok(response.value),
+                    Ok(response) => last_seen = format!("{:?}", response.value),
+                    Err(error) => last_seen = error.to_string(),
                 }
                 tokio::time::sleep(POLL).await;
             }
         };
 
-        match tokio::time::timeout(PATIENCE, look).await {
-            Ok(found) => found,
-            Err(_) => Err(UpError::Waited { what: what.into(), seconds: PATIENCE.as_secs(), seen }),
+        match tokio::time::timeout(PATIENCE, poll).await {
+            Ok(result) => result,
+            Err(_) => Err(UpError::Waited {
+                what: what.into(),
+                seconds: PATIENCE.as_secs(),
+                seen: last_seen,
+            }),
         }
     }
 }

@@ -1,9 +1,7 @@
-//! A burst of jobs whose starts are counted on the disk, and whose returns are compared with what
-//! was due.
+//! Submits a burst of jobs and checks that each ran exactly once and returned.
 //!
-//! Each start of a job on a minion makes one file whose name holds the job's number and the
-//! minion's id. How often something ran is therefore known from the disk, whatever masters and
-//! minions report.
+//! Each time a job starts on a minion, it creates a file whose name has the job's number and the
+//! minion's id. The disk therefore shows how often a job ran, whatever masters and minions report.
 
 use crate::fleet::jobs;
 use crate::fleet::process::MEMBER_VARIABLE;
@@ -15,35 +13,38 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// Jobs that count their starts.
+/// A series of test jobs that leave a marker file each time they start on a minion, so that lost
+/// and repeated jobs can be detected.
 pub struct Burst {
+    /// The directory for the marker files.
     dir: PathBuf,
+    /// The running time of each job, in seconds.
     seconds: f64,
-    /// The jobs that were acknowledged, in order; a job's number is its place.
+    /// The jobs that the cluster acknowledged, in order. A job's number is its index here.
     pub submitted: Vec<Submitted>,
 }
 
-/// What became of a burst, as one master holds it and as the disk shows it.
+/// The outcome of a burst of test jobs, according to one master and the jobs' marker files.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Tally {
-    /// Returns that were due: one per job and targeted minion.
+    /// The number of expected returns: one per job and targeted minion.
     pub targeted: usize,
-    /// Returns that are recorded.
+    /// The number of returns that the master has recorded.
     pub returned: usize,
-    /// Returns that say that the job was interrupted.
+    /// The number of returns that report an interrupted job.
     pub interrupted: usize,
-    /// Returns that are due and not recorded: job number, minion and reason.
+    /// The expected returns that are missing, each as job number, minion and reason.
     pub lost: Vec<(usize, MinionId, String)>,
-    /// Starts beyond the first of a job on a minion: job number and minion.
+    /// The jobs that started more than once on a minion, each as job number and minion.
     pub doubled: Vec<(usize, String)>,
-    /// Jobs that still wait for a minion.
+    /// The number of jobs that still wait for a minion.
     pub open: usize,
     /// The recorded returns of each job.
     pub views: Vec<JobView>,
 }
 
 impl Tally {
-    /// Whether everything that was due is there, once.
+    /// Returns whether every job is done, has all its returns, and started at most once per minion.
     pub fn is_exact(&self) -> bool {
         self.lost.is_empty()
             && self.doubled.is_empty()
@@ -51,7 +52,7 @@ impl Tally {
             && self.returned == self.targeted
     }
 
-    /// Whether two masters hold the same returns.
+    /// Returns whether both tallies, usually from two masters, have the same returns for every job.
     pub fn agrees_with(&self, other: &Self) -> bool {
         let returns =
             |tally: &Self| tally.views.iter().map(|view| view.returns.clone()).collect::<Vec<_>>();
@@ -60,18 +61,24 @@ impl Tally {
 }
 
 impl Burst {
-    /// Jobs that run for `seconds` each and leave their marks in `dir`, which is made.
+    /// Prepares a burst of jobs that each run for `seconds` and create their marker files in `dir`.
+    ///
+    /// Fails if `dir` cannot be created.
     pub fn new(dir: &Path, seconds: f64) -> std::io::Result<Self> {
         std::fs::create_dir_all(dir)?;
         Ok(Self { dir: dir.into(), seconds, submitted: Vec::new() })
     }
 
-    /// Submits the next job for all minions.
+    /// Submits the burst's next job to all minions.
+    ///
+    /// Fails if the submission fails. The job is then not counted.
     pub async fn submit(&mut self, client: &mut Client) -> Result<(), ClientError> {
         self.submit_for(client, "*").await
     }
 
-    /// Submits the next job for the minions that match the glob `target`.
+    /// Submits the burst's next job to the minions that match the glob `target`.
+    ///
+    /// Fails if the submission fails. The job is then not counted.
     pub async fn submit_for(
         &mut self,
         client: &mut Client,
@@ -91,8 +98,10 @@ impl Burst {
         Ok(())
     }
 
-    /// Waits until every target is settled, as the client's master sees it, at most `within` for
-    /// all jobs together.
+    /// Waits until the client's master reports all jobs of the burst as done, but no longer than
+    /// `within` in total. A timeout is not an error.
+    ///
+    /// Fails if a job cannot be looked up.
     pub async fn settle(&self, client: &mut Client, within: Duration) -> Result<(), ClientError> {
         let all = async {
             for submitted in &self.submitted {
@@ -103,7 +112,10 @@ impl Burst {
         tokio::time::timeout(within, all).await.unwrap_or(Ok(()))
     }
 
-    /// Counts what one master holds and what the disk shows.
+    /// Counts the burst's returns at the client's master, and finds repeated starts from the marker
+    /// files.
+    ///
+    /// Fails if a job cannot be looked up.
     pub async fn tally(&self, client: &mut Client) -> Result<Tally, ClientError> {
         let starts = self.starts();
         let mut tally = Tally {
@@ -130,6 +142,7 @@ impl Burst {
             };
             tally.interrupted += view.returns.values().filter(interrupted).count();
 
+            // Record each targeted minion that has no return, with the master's reason.
             for minion in
                 submitted.targeted.iter().filter(|minion| !view.returns.contains_key(*minion))
             {
@@ -145,7 +158,8 @@ impl Burst {
         Ok(tally)
     }
 
-    /// How often each job was started on each minion.
+    /// Returns how often each job started on each minion, keyed by job number and minion id. The
+    /// counts come from the marker files, which are named `job-NUMBER.MINION.RANDOM`.
     pub fn starts(&self) -> BTreeMap<(usize, String), usize> {
         let mut starts = BTreeMap::new();
         for entry in std::fs::read_dir(&self.dir).into_iter().flatten().flatten() {

@@ -1,4 +1,5 @@
-//! Jobs on a [`Cluster`](super::bring_up::Cluster): submitted, waited for, looked up.
+//! Helpers that submit jobs to a [`Cluster`](super::bring_up::Cluster), wait for them and look them
+//! up.
 
 use saltern_client::{Client, ClientError};
 use saltern_wire::api::{JobState, JobView, Submit, Submitted};
@@ -6,10 +7,11 @@ use saltern_wire::target::{Target, TargetKind};
 use saltern_wire::{JobId, Map, Value};
 use std::time::Duration;
 
-/// Pause between two looks at a job.
+/// The pause between two polls of a job.
 const POLL: Duration = Duration::from_millis(20);
 
-/// A job for the minions that match `kind` and `expression`, with positional arguments.
+/// Builds a request to run `function` with positional `arguments` on the minions that match the
+/// target `expression` of the given `kind`.
 pub fn job(kind: TargetKind, expression: &str, function: &str, arguments: &[Value]) -> Submit {
     Submit {
         target: Target { kind, expression: expression.into() },
@@ -23,42 +25,52 @@ pub fn job(kind: TargetKind, expression: &str, function: &str, arguments: &[Valu
     }
 }
 
-/// A job for all minions.
+/// Builds a request to run `function` with positional `arguments` on all minions.
 pub fn for_all(function: &str, arguments: &[Value]) -> Submit {
     job(TargetKind::Glob, "*", function, arguments)
 }
 
-/// Submits a job.
+/// Submits a job without waiting for its returns.
+///
+/// Fails if no master responds or the job is refused.
 pub async fn submit(client: &mut Client, job: &Submit) -> Result<Submitted, ClientError> {
-    client.post("/v1/jobs", job).await.map(|answer| answer.value)
+    client.post("/v1/jobs", job).await.map(|response| response.value)
 }
 
-/// Looks a job up.
+/// Fetches the job `jid` with the returns that it has so far.
+///
+/// Fails if no master responds or the job is unknown.
 pub async fn look_up(client: &mut Client, jid: JobId) -> Result<JobView, ClientError> {
-    client.get(&format!("/v1/jobs/{jid}"), "").await.map(|answer| answer.value)
+    client.get(&format!("/v1/jobs/{jid}"), "").await.map(|response| response.value)
 }
 
-/// Waits until every target is settled, at most `within`; gives what is there then.
+/// Waits until the job `jid` is done, but no longer than `within`, and returns the job. After a
+/// timeout, the returned job is still open.
+///
+/// Fails only if the final look-up of the job fails.
 pub async fn wait(
     client: &mut Client,
     jid: JobId,
     within: Duration,
 ) -> Result<JobView, ClientError> {
-    let look = async {
+    let poll = async {
         loop {
             match look_up(client, jid).await {
                 Ok(view) if view.summary.state == JobState::Done => return,
-                // Not there yet, on this master; or this master is not.
+                // Errors are retried too: the master may not have the job yet, or may be down.
                 Ok(_) | Err(_) => tokio::time::sleep(POLL).await,
             }
         }
     };
 
-    let _ = tokio::time::timeout(within, look).await;
+    let _ = tokio::time::timeout(within, poll).await;
     look_up(client, jid).await
 }
 
-/// Submits a job and waits until every target is settled, at most `within`.
+/// Submits a job, waits until it is done or `within` has passed, and returns the job with the
+/// returns that it has by then.
+///
+/// Fails if the submission or the final look-up fails.
 pub async fn run(
     client: &mut Client,
     job: &Submit,

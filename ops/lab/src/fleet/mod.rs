@@ -1,21 +1,21 @@
-//! A whole cluster of real processes on loopback, in one directory: for the demo, for benchmarks
-//! and for tests.
+//! A fleet is a cluster of real master and minion processes on loopback addresses, with all files
+//! in one directory. The demo, benchmarks and tests use it.
 //!
 //! ```text
 //!   directory/master-1/{master.yaml, data/, master.sock, log}     127.A.B.1:4505 4506 4510 4511
 //!   directory/minion-1/{minion.yaml, data/, log}
 //! ```
 //!
-//! Every member has an environment of its own ([`Master::environment`], [`Minion::environment`]),
-//! which its next start takes.
+//! Every master and minion has its own environment variables ([`Master::environment`],
+//! [`Minion::environment`]). A change takes effect at the next start of that process.
 //!
-//! Every process belongs to the [`Fleet`] that started it and is killed when it is dropped. Each
-//! master has an address of its own out of 127.0.0.0/8, so that any of them can be reached, cut off
-//! and named separately. Masters in regions that are far from each other ([`Plan::distances`])
-//! speak through a relay of the fleet.
+//! Every process belongs to the [`Fleet`] that started it, and is killed when the fleet is dropped.
+//! Each master has its own address in 127.0.0.0/8, so that it can be reached, cut off and named
+//! separately. If the plan sets distances between regions, the masters communicate through a relay
+//! that delays their traffic.
 //!
-//! **It refuses** to know what the processes do: it writes their configuration, starts, kills,
-//! freezes and restarts them.
+//! This module does not know what the processes do. It only writes their configuration and starts,
+//! kills, freezes and restarts them.
 
 pub mod binaries;
 pub mod bring_up;
@@ -35,163 +35,171 @@ use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
 
-/// The region of all masters where a plan names none.
+/// The region of all masters if the fleet's plan lists no regions.
 pub const REGION: &str = "local";
 
-/// Fleets that this process has laid out.
+/// The number of fleets that this process has created. It gives each fleet its own addresses.
 static FLEETS: AtomicU32 = AtomicU32::new(0);
 
-/// What stands for a member's own directory in [`Plan::environment`].
+/// The placeholder, in the values of a fleet plan's `environment`, for the directory of the master
+/// or minion that is started.
 pub const DIR_PLACEHOLDER: &str = "{dir}";
 
-/// Environment variables of a member, by name.
+/// The extra environment variables of a master or minion process, by name.
 pub type Environment = BTreeMap<String, String>;
 
-/// What a fleet looks like.
+/// The description of a local test cluster to create: its size, location and configuration.
 #[derive(Debug, Clone, Default)]
 pub struct Plan {
-    /// Masters, at least one.
+    /// The number of masters, which must be at least one.
     pub masters: usize,
-    /// Minions.
+    /// The number of minions.
     pub minions: usize,
-    /// Region labels, given to the masters in turn.
+    /// The region labels, which are assigned to the masters round-robin.
     pub regions: Vec<String>,
-    /// How far the regions are from each other: the masters speak through a [`Relay`] then.
+    /// The simulated latencies between regions. If set, the masters communicate through a
+    /// [`Relay`].
     pub distances: Option<Distances>,
-    /// Where everything is kept; made by the caller and empty.
+    /// The directory for all files of the cluster. The caller must create it, and it must be empty.
     pub dir: PathBuf,
-    /// Lines for every master's configuration.
+    /// Extra lines for every master's configuration file.
     pub master_extra: String,
     /// The limit of each master's memory (`RLIMIT_DATA`), in bytes.
     pub master_data_bytes_max: Option<u64>,
-    /// Lines for every minion's configuration.
+    /// Extra lines for every minion's configuration file.
     pub minion_extra: String,
-    /// Environment variables of every member; [`DIR_PLACEHOLDER`] in a value becomes the member's
-    /// directory.
+    /// Extra environment variables for every master and minion. [`DIR_PLACEHOLDER`] in a value is
+    /// replaced with that process's directory.
     pub environment: Environment,
-    /// What the members run; what stands beside this program if it is not said.
+    /// The programs to run. If `None`, they are looked for next to the running program.
     pub programs: Option<Binaries>,
-    /// The masters' addresses, in the order of their numbers, where they are on hosts of their own;
-    /// addresses of loopback that no other process uses if it is empty.
+    /// The address of each master, for masters on separate virtual hosts. If empty, each master
+    /// gets a loopback address that no other process uses.
     pub addresses: Vec<Ipv4Addr>,
 }
 
 impl Plan {
-    /// The environment that a member in `dir` begins with.
+    /// Returns the initial environment variables of the master or minion whose directory is `dir`.
     fn environment_of(&self, dir: &Path) -> Environment {
         let dir = dir.display().to_string();
-        let own = |(name, value): (&String, &String)| {
+        let expand = |(name, value): (&String, &String)| {
             (name.clone(), value.replace(DIR_PLACEHOLDER, &dir))
         };
-        self.environment.iter().map(own).collect()
+        self.environment.iter().map(expand).collect()
     }
 }
 
-/// Why a fleet cannot go on. Messages name the process and its log.
+/// An error in setting up or starting the processes of a local cluster. Messages name the process
+/// and its log.
 #[derive(Debug, thiserror::Error)]
 pub enum FleetError {
     /// A binary is missing.
     #[error(transparent)]
     Binaries(#[from] binaries::MissingBinary),
-    /// A process could not be started, or ended early.
+    /// A process could not be started, or exited with an error.
     #[error(transparent)]
     Process(#[from] ProcessError),
     /// A file could not be written.
     #[error("{path}: {source}")]
     File {
-        /// Which.
+        /// The file or directory that could not be written.
         path: PathBuf,
-        /// What the system said.
+        /// The operating system's error.
         source: std::io::Error,
     },
-    /// The relay between the regions does not start.
+    /// The relay that simulates latency between regions could not be started.
     #[error(transparent)]
     Relay(#[from] RelayError),
-    /// There is no free set of ports.
+    /// No set of ports is free at this address.
     #[error("no free ports on {0}: stop what listens there, or wait a moment")]
     Ports(Ipv4Addr),
 }
 
-/// One master of a fleet.
+/// One master of a local test cluster.
 #[derive(Debug)]
 pub struct Master {
-    /// Its name, `master-1` and so on.
+    /// The master's name, such as `master-1`.
     pub name: String,
-    /// Its address.
+    /// The IP address on which the master listens.
     pub address: Ipv4Addr,
-    /// Its directory.
+    /// The directory with the master's configuration, data and log.
     pub dir: PathBuf,
-    /// Its region label.
+    /// The master's region label.
     pub region: String,
-    /// Environment variables for its next start.
+    /// The extra environment variables for the master's next start.
     pub environment: Environment,
-    /// The process, while it is meant to run.
+    /// The master's process, or `None` if it has not been started or was stopped on purpose.
     pub process: Option<Process>,
 }
 
 impl Master {
-    /// Its configuration file.
+    /// Returns the path of the master's configuration file.
     pub fn config(&self) -> PathBuf {
         self.dir.join("master.yaml")
     }
 
-    /// Its data directory.
+    /// Returns the path of the master's data directory.
     pub fn data(&self) -> PathBuf {
         self.dir.join("data")
     }
 
-    /// The unix socket of its API.
+    /// Returns the path of the Unix socket of the master's API.
     pub fn socket(&self) -> PathBuf {
         self.dir.join("master.sock")
     }
 }
 
-/// One minion of a fleet.
+/// One minion of a local test cluster.
 #[derive(Debug)]
 pub struct Minion {
-    /// Its id.
+    /// The minion's id, such as `minion-1`.
     pub id: String,
-    /// Its directory.
+    /// The directory with the minion's configuration, data and log.
     pub dir: PathBuf,
-    /// Environment variables for its next start.
+    /// The extra environment variables for the minion's next start.
     pub environment: Environment,
-    /// The process, while it is meant to run.
+    /// The minion's process, or `None` if it has not been started or was stopped on purpose.
     pub process: Option<Process>,
 }
 
 impl Minion {
-    /// Its configuration file.
+    /// Returns the path of the minion's configuration file.
     pub fn config(&self) -> PathBuf {
         self.dir.join("minion.yaml")
     }
 
-    /// Its data directory.
+    /// Returns the path of the minion's data directory.
     pub fn data(&self) -> PathBuf {
         self.dir.join("data")
     }
 }
 
-/// Processes and where they live.
+/// The master and minion processes of a local test cluster, with their directories and addresses.
+/// Dropping the fleet kills all its processes.
 #[derive(Debug)]
 pub struct Fleet {
     plan: Plan,
     binaries: Binaries,
     ports: Ports,
-    /// What is between the masters, if they are in regions that are far from each other.
+    /// The relay that delays traffic between the masters, if the plan sets distances between
+    /// regions.
     pub relay: Option<Relay>,
-    /// The masters, in the order of their numbers.
+    /// The masters. Index 0 is `master-1`.
     pub masters: Vec<Master>,
-    /// The minions, in the order of their numbers.
+    /// The minions. Index 0 is `minion-1`.
     pub minions: Vec<Minion>,
 }
 
 impl Fleet {
-    /// Lays out the directories and picks addresses and ports; nothing is started.
+    /// Picks addresses and ports, writes the masters' configuration, and starts the relay if the
+    /// plan needs one. No master or minion is started.
+    ///
+    /// Fails if a binary is missing, no ports are free, or a file cannot be written.
     pub fn lay_out(plan: Plan) -> Result<Self, FleetError> {
         let binaries = plan.programs.clone().map_or_else(Binaries::find, Ok)?;
         let network = ports::network_of(std::process::id(), FLEETS.fetch_add(1, Ordering::Relaxed));
 
-        // On hosts of their own the usual ports are free.
+        // Masters on separate virtual hosts can always use the default ports.
         let ports = if plan.addresses.is_empty() {
             Ports::pick(network, plan.masters)?
         } else {
@@ -228,8 +236,8 @@ impl Fleet {
         Ok(fleet)
     }
 
-    /// Puts a relay before every master's port for other masters, if the plan says how far they are
-    /// from each other.
+    /// Starts a relay in front of every master's mesh port, to delay the traffic between regions.
+    /// Returns `None` if the plan sets no distances.
     fn start_relay(&self) -> Result<Option<Relay>, FleetError> {
         let Some(distances) = self.plan.distances.clone() else { return Ok(None) };
         let sites = self.masters.iter().map(|master| Site {
@@ -241,8 +249,10 @@ impl Fleet {
         Ok(Some(Relay::start(sites.collect(), distances, Jitter::default())?))
     }
 
+    /// Creates each master's directory and writes its configuration file.
     fn write_masters(&self) -> Result<(), FleetError> {
-        // Masters that choose their profile restart when a busy machine makes them seem far apart.
+        // Pin the `lan` timing profile for masters on loopback. Otherwise a busy machine can make
+        // them seem far apart, and they restart to change their profile.
         let are_near =
             self.relay.is_none() && self.masters.iter().all(|master| master.address.is_loopback());
         let profile = if are_near && !self.plan.master_extra.contains("profile:") {
@@ -290,24 +300,28 @@ impl Fleet {
         Ok(())
     }
 
-    /// Makes the cluster on the first master's disk. Returns the CA fingerprint that minions pin.
+    /// Bootstraps the cluster in the first master's data directory, and returns the fingerprint of
+    /// the CA that minions pin.
+    ///
+    /// Fails if `saltern-master init` fails or prints no fingerprint.
     pub fn init(&self) -> Result<String, FleetError> {
         let master = &self.masters[0];
         write(&self.passphrase_file(), "a passphrase of a test cluster\n")?;
-        let config = ["init".into(), "-c".into(), master.config().display().to_string()];
-        let arguments: Vec<String> = config.into_iter().chain(self.root_key()).collect();
-        let said = process::run(&self.binaries.master, &arguments, "")?;
-        let digits =
+        let init_arguments = ["init".into(), "-c".into(), master.config().display().to_string()];
+        let arguments: Vec<String> = init_arguments.into_iter().chain(self.root_key()).collect();
+        let stdout = process::run(&self.binaries.master, &arguments, "")?;
+
+        let is_fingerprint =
             |word: &&str| word.len() == 64 && word.bytes().all(|byte| byte.is_ascii_hexdigit());
-        let fingerprint = said.split_whitespace().find(digits);
+        let fingerprint = stdout.split_whitespace().find(is_fingerprint);
         fingerprint.map(str::to_owned).ok_or_else(|| {
-            let cause = format!("`saltern-master init` named no CA fingerprint; it said: {said}");
+            let cause = format!("`saltern-master init` named no CA fingerprint; it said: {stdout}");
             ProcessError::Said { name: master.name.clone(), cause }.into()
         })
     }
 
-    /// The root key that `init` writes, with its passphrase, as commands of `saltern-master` take
-    /// it.
+    /// Returns the `saltern-master` arguments that name the cluster's root key file and its
+    /// passphrase file. [`Self::init`] creates both files.
     pub fn root_key(&self) -> [String; 4] {
         let file = self.plan.dir.join("root.key").display().to_string();
         [
@@ -322,7 +336,10 @@ impl Fleet {
         self.plan.dir.join("passphrase")
     }
 
-    /// Gives a master its credentials with a join token.
+    /// Joins the master with index `number` to the cluster with a join token, which gives it its
+    /// credentials.
+    ///
+    /// Fails if `saltern-master join` fails.
     pub fn join(&self, number: usize, token: &str) -> Result<(), FleetError> {
         let master = &self.masters[number];
         let arguments = ["join".into(), "-c".into(), master.config().display().to_string()];
@@ -330,14 +347,16 @@ impl Fleet {
         Ok(())
     }
 
-    /// Starts a master that was initialised or joined.
+    /// Starts the master with index `number`, which must have been initialized or joined.
+    ///
+    /// Fails if the process cannot be spawned.
     pub fn start_master(&mut self, number: usize) -> Result<(), FleetError> {
         let master = &mut self.masters[number];
         let mut arguments = vec!["run".into(), "-c".into(), master.config().display().to_string()];
         let mut program = self.binaries.master.as_path();
         if let Some(bytes) = self.plan.master_data_bytes_max {
-            // The limit has to hold from the start: it does not cover what the allocator has
-            // reserved before.
+            // Use `prlimit` so that the memory limit holds from the start. A limit that is set
+            // later does not cover what the allocator has already reserved.
             arguments.splice(0..0, [format!("--data={bytes}"), program.display().to_string()]);
             program = Path::new("prlimit");
         }
@@ -348,8 +367,10 @@ impl Fleet {
         Ok(())
     }
 
-    /// Writes a minion's configuration: every master in an order that starts at another one for
-    /// each minion.
+    /// Writes the configuration of the minion with index `number`. It lists all masters, starting
+    /// with a different one for each minion.
+    ///
+    /// Fails if the directory or the file cannot be written.
     pub fn write_minion(&self, number: usize, ca_fingerprint: &str) -> Result<(), FleetError> {
         let minion = &self.minions[number];
         make_dir(&minion.dir)?;
@@ -369,7 +390,9 @@ impl Fleet {
         write(&minion.config(), &text)
     }
 
-    /// Starts a minion whose configuration was written.
+    /// Starts the minion with index `number`, whose configuration must have been written.
+    ///
+    /// Fails if the process cannot be spawned.
     pub fn start_minion(&mut self, number: usize) -> Result<(), FleetError> {
         let minion = &mut self.minions[number];
         let arguments = ["run".into(), "-c".into(), minion.config().display().to_string()];
@@ -380,7 +403,7 @@ impl Fleet {
         Ok(())
     }
 
-    /// The operator's command line that reaches every master of this fleet, for people.
+    /// Returns the comma-separated socket URLs of all masters, as a value for `SALTERN_SERVER`.
     pub fn server_list(&self) -> String {
         let sockets: Vec<String> = self
             .masters
@@ -390,17 +413,18 @@ impl Fleet {
         sockets.join(",")
     }
 
-    /// The binaries that it starts.
+    /// Returns the paths of the programs that the fleet runs.
     pub fn binaries(&self) -> &Binaries {
         &self.binaries
     }
 
-    /// The ports that every master listens on.
+    /// Returns the ports on which every master listens.
     pub fn ports(&self) -> Ports {
         self.ports
     }
 
-    /// The first process that ended although it should run, with the end of its log.
+    /// Describes the first master or minion that has exited unexpectedly, with the end of its log.
+    /// Returns `None` if all started processes are still running.
     pub fn first_dead(&mut self) -> Option<String> {
         let masters = self.masters.iter_mut().filter_map(|master| master.process.as_mut());
         let minions = self.minions.iter_mut().filter_map(|minion| minion.process.as_mut());
@@ -409,7 +433,8 @@ impl Fleet {
 }
 
 impl Drop for Fleet {
-    /// Jobs outlive their minion by design; those of a fleet end with it.
+    /// Kills all masters and minions. Jobs outlive their minion by design, so the minions' jobs are
+    /// found and killed too.
     fn drop(&mut self) {
         self.masters.clear();
         for minion in &mut self.minions {

@@ -1,24 +1,25 @@
-//! Addresses and ports on loopback that no other process uses.
+//! Picks loopback addresses and ports that no other process uses.
 
 use crate::fleet::FleetError;
 use saltern_wire::cast;
 use std::net::{Ipv4Addr, TcpListener};
 
-/// The four ports that each master of a fleet listens on, on an address of its own.
+/// The four ports on which each master of a local cluster listens. The masters share the port
+/// numbers, because each has its own address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Ports {
-    /// The fan-out.
+    /// The port of the fan-out (the ZeroMQ PUB socket).
     pub publish: u16,
-    /// Sessions.
+    /// The port for minion sessions.
     pub session: u16,
-    /// Other masters.
+    /// The port for connections from other masters.
     pub mesh: u16,
-    /// Operators.
+    /// The port of the HTTP API.
     pub api: u16,
 }
 
-/// First ports of the sets that are tried: the defaults, then three more, should something listen
-/// on every address.
+/// The lowest port of each set of ports to try. The first set is the default. The others are for
+/// when another program listens on a default port of every address.
 const BASES: [u16; 4] = [4505, 14_505, 24_505, 30_505];
 
 impl Ports {
@@ -26,12 +27,15 @@ impl Ports {
         Self { publish: base, session: base + 1, mesh: base + 5, api: base + 6 }
     }
 
-    /// The ports that masters have when nothing else is said.
+    /// Returns the default ports of a master.
     pub fn usual() -> Self {
         Self::from_base(BASES[0])
     }
 
-    /// The first set that is free on the addresses of `masters` masters.
+    /// Returns the first set of ports that is free on the addresses of all `masters` masters in
+    /// `network`, the two middle octets of their loopback addresses.
+    ///
+    /// Fails with [`FleetError::Ports`] if no set is free.
     pub fn pick(network: [u8; 2], masters: usize) -> Result<Self, FleetError> {
         let free = |ports: &Self| {
             let all = [ports.publish, ports.session, ports.mesh, ports.api];
@@ -46,25 +50,29 @@ impl Ports {
     }
 }
 
-/// The two middle numbers of a fleet's addresses. Two fleets at one time get different ones: their
-/// processes' ids differ, or the numbers of the fleets within their process.
+/// Returns the two middle octets of a local cluster's loopback addresses.
+///
+/// They are derived from the process id and from the cluster's number within the process, so that
+/// clusters that run at the same time get different addresses.
 pub fn network_of(process: u32, fleet: u32) -> [u8; 2] {
-    // A prime stride: the next fleet of this process is far from the first one of the next process.
+    // The large prime stride keeps this process's next cluster apart from the clusters of processes
+    // with neighbouring ids.
     let [_, _, high, low] = process.wrapping_add(fleet.wrapping_mul(7919)).to_be_bytes();
-    // Away from 127.0.x.x, where other programs listen.
+    // Avoid 127.0.x.x, where other programs listen.
     [high | 0x40, low]
 }
 
-/// The address of the master with this number.
+/// Returns the loopback address of a master: 127, the two octets of `network`, and the master's
+/// `number` (starting at 1).
 pub fn host_of(network: [u8; 2], number: usize) -> Ipv4Addr {
     let last = cast::saturating::<u8>(number);
     Ipv4Addr::new(127, network[0], network[1], last)
 }
 
-/// Where a relay listens for the master at `address`.
+/// Returns the address on which the latency relay accepts connections for the master at `address`.
 pub fn relayed_of(address: Ipv4Addr) -> Ipv4Addr {
     let [first, second, third, last] = address.octets();
-    // Fleets have fewer masters than this.
+    // A cluster has fewer than 100 masters, so this cannot be another master's address.
     Ipv4Addr::new(first, second, third, last.wrapping_add(100))
 }
 

@@ -1,4 +1,5 @@
-//! One process of ours: started, watched, killed, frozen. It ends when its owner is dropped.
+//! Starts, observes, freezes and kills one master or minion process. The process is killed when its
+//! handle is dropped.
 
 use crate::fleet::Environment;
 use rustix::process::{Pid, Signal, kill_process};
@@ -9,65 +10,68 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
-/// Environment variable in which every process of a fleet finds its own name, and hands it on to
-/// what it starts.
+/// The environment variable that holds the name of a test cluster's master or minion. Child
+/// processes, such as jobs, inherit it.
 pub const MEMBER_VARIABLE: &str = "SALTERN_FLEET_MEMBER";
 
-/// Environment variable with the directory of the process that started it, so that what a process
-/// left behind can be found.
+/// The environment variable that holds the directory of a test cluster's master or minion. Child
+/// processes inherit it, so that leftover processes can be found and killed.
 pub const DIR_VARIABLE: &str = "SALTERN_FLEET_DIR";
 
-/// Bytes of a log's end that an error shows.
+/// The number of bytes from the end of a process's log that an error message includes.
 const LOG_TAIL_BYTES: usize = 2_000;
 
-/// Pause between two looks at whether a process has ended.
+/// The pause between two checks of whether a process has exited or stopped.
 const POLL: Duration = Duration::from_millis(5);
 
-/// What can go wrong with a process.
+/// An error in running one of Saltern's programs.
 #[derive(Debug, thiserror::Error)]
 pub enum ProcessError {
-    /// It could not be started.
+    /// The process could not be started.
     #[error("{name} cannot be started from {program}: {source}")]
     Start {
-        /// Which.
+        /// The name of the master, minion or program.
         name: String,
-        /// Its program.
+        /// The path of the executable.
         program: PathBuf,
-        /// What the system said.
+        /// The operating system's error.
         source: std::io::Error,
     },
-    /// It ran to its end and failed.
+    /// The program ran, but exited with an error or printed unexpected output.
     #[error("{name} failed: {cause}")]
     Said {
-        /// Which.
+        /// The name of the master or program.
         name: String,
-        /// What it said.
+        /// A description of the failure, with the program's output.
         cause: String,
     },
 }
 
-/// A running process.
+/// A handle to a running master or minion process. Dropping the handle kills the process.
 #[derive(Debug)]
 pub struct Process {
     name: String,
     child: Child,
     log: PathBuf,
-    /// Where in the log its own part begins, in bytes: an earlier life wrote what is before.
+    /// The byte offset in the log file at which this process's output begins. Everything before it
+    /// is from earlier runs.
     log_from: u64,
 }
 
-/// How a process ended.
+/// The exit status and the last output of a process that has exited.
 #[derive(Debug, Clone)]
 pub struct Ending {
-    /// Its exit status: a code or a signal.
+    /// The exit code, or the signal that killed the process.
     pub status: ExitStatus,
-    /// The last lines that it wrote in this life, oldest first.
+    /// The last lines that the process logged since it was started, oldest first.
     pub said: Vec<String>,
 }
 
 impl Process {
-    /// Starts `program` with `environment` beside what this process has; what it prints is appended
-    /// to `directory/log`.
+    /// Starts `program` as the master or minion `name`, with `environment` added to the inherited
+    /// variables. Its stdout and stderr are appended to the file `log` in `dir`.
+    ///
+    /// Fails if the log cannot be opened or the program cannot be spawned.
     pub fn start(
         name: &str,
         program: &Path,
@@ -86,6 +90,8 @@ impl Process {
                 .envs(environment)
                 .env(MEMBER_VARIABLE, name)
                 .env(DIR_VARIABLE, dir);
+
+            // Have the minion pass both variables on to its jobs.
             command.env("SALTERN_PASS_ENVIRONMENT", format!("{MEMBER_VARIABLE},{DIR_VARIABLE}"));
             let child = command.stdin(Stdio::null()).stdout(out).stderr(err).spawn()?;
             Ok((child, log_from))
@@ -99,12 +105,12 @@ impl Process {
         Ok(Self { name: name.into(), child, log, log_from })
     }
 
-    /// Its process id.
+    /// Returns the process id.
     pub fn id(&self) -> u32 {
         self.child.id()
     }
 
-    /// Its log.
+    /// Returns the path of the process's log file.
     pub fn log(&self) -> &Path {
         &self.log
     }
@@ -112,12 +118,12 @@ impl Process {
     fn signal(&self, signal: Signal) {
         let pid = i32::try_from(self.child.id()).ok().and_then(Pid::from_raw);
         if let Some(pid) = pid {
-            // It may have ended by itself; that is what a signal wants anyway.
+            // Ignore the error: the process may already have exited.
             let _ = kill_process(pid, signal);
         }
     }
 
-    /// Kills it at once (SIGKILL) and waits for its end.
+    /// Kills the process with SIGKILL and waits until it has exited.
     pub fn kill(mut self) {
         self.end();
     }
@@ -127,14 +133,15 @@ impl Process {
         let _ = self.child.wait();
     }
 
-    /// Stops its execution (SIGSTOP).
+    /// Suspends the process with SIGSTOP.
     pub fn freeze(&self) {
         self.signal(Signal::STOP);
     }
 
-    /// Stops its execution and waits until no thread of it runs any code of its own: each is
-    /// stopped, or in a call to the kernel that does not return before the process goes on. `false`
-    /// if that does not come.
+    /// Suspends the process and waits until none of its threads can run user code. Each thread is
+    /// then stopped, or blocked in the kernel.
+    ///
+    /// Returns `false` if that does not happen before `within` has passed.
     pub async fn freeze_whole(&self, within: Duration) -> bool {
         self.freeze();
         let frozen = async {
@@ -145,7 +152,8 @@ impl Process {
         tokio::time::timeout(within, frozen).await.is_ok()
     }
 
-    /// Whether every thread is stopped, dead, or in an uninterruptible call to the kernel.
+    /// Returns whether every thread of the process is stopped, dead, or in an uninterruptible
+    /// system call.
     fn is_frozen(&self) -> bool {
         let process = procfs::process::Process::new(self.id().cast_signed());
         let Ok(threads) = process.and_then(|process| process.tasks()) else { return true };
@@ -155,17 +163,18 @@ impl Process {
             .all(|stat| matches!(stat.state, 'T' | 't' | 'D' | 'Z' | 'X'))
     }
 
-    /// Goes on with its execution (SIGCONT).
+    /// Resumes the suspended process with SIGCONT.
     pub fn thaw(&self) {
         self.signal(Signal::CONT);
     }
 
-    /// Asks it to end (SIGTERM).
+    /// Sends SIGTERM to the process, without waiting for it to exit.
     pub fn terminate(&self) {
         self.signal(Signal::TERM);
     }
 
-    /// If it has ended by itself: a sentence with its exit status and the end of its log.
+    /// Returns a message with the process's exit status and the end of its log, or `None` if the
+    /// process is still running.
     pub fn ended(&mut self) -> Option<String> {
         let status = self.child.try_wait().ok().flatten()?;
         Some(format!(
@@ -176,13 +185,13 @@ impl Process {
         ))
     }
 
-    /// How it ended, if it has ended: by itself, or by a signal from outside.
+    /// Returns the process's exit status and last log lines, or `None` if it is still running.
     pub fn ending(&mut self) -> Option<Ending> {
         let status = self.child.try_wait().ok().flatten()?;
         Some(Ending { status, said: last_lines(&self.said()) })
     }
 
-    /// Waits until it has ended, at most `within`.
+    /// Waits for the process to exit. Returns `None` if it is still running after `within`.
     pub async fn wait(&mut self, within: Duration) -> Option<Ending> {
         let ended = async {
             loop {
@@ -195,8 +204,8 @@ impl Process {
         tokio::time::timeout(within, ended).await.ok()
     }
 
-    /// What it and the processes that it started wrote in this life. Text that is not UTF-8 is
-    /// shown with replacements.
+    /// Returns everything that the process and its children have logged since it was started.
+    /// Invalid UTF-8 is replaced.
     pub fn said(&self) -> String {
         let mut bytes = Vec::new();
         let read = File::open(&self.log).and_then(|mut log| {
@@ -204,14 +213,15 @@ impl Process {
             log.read_to_end(&mut bytes)
         });
 
-        // A log that cannot be read says nothing.
+        // Treat an unreadable log as empty.
         if read.is_err() {
             bytes.clear();
         }
         String::from_utf8_lossy(&bytes).into_owned()
     }
 
-    /// Resident memory in KiB, shared pages counted in part (PSS).
+    /// Returns the process's proportional set size (PSS) in KiB, which counts shared pages in part.
+    /// Returns `None` if the process has exited.
     pub fn memory_kib(&self) -> Option<u64> {
         let process = procfs::process::Process::new(self.id().cast_signed()).ok()?;
         let rollup = process.smaps_rollup().ok()?.memory_map_rollup;
@@ -227,7 +237,7 @@ impl Drop for Process {
 }
 
 fn last_lines(text: &str) -> Vec<String> {
-    /// As many as tell what went wrong; a panic's message takes two or three.
+    /// Enough lines to show what went wrong. A panic message takes two or three.
     const LINES: usize = 8;
     let lines: Vec<&str> = text.lines().filter(|line| !line.is_empty()).collect();
     lines[lines.len().saturating_sub(LINES)..].iter().map(|line| (*line).to_owned()).collect()
@@ -239,8 +249,8 @@ fn tail(path: &Path) -> String {
     String::from_utf8_lossy(&bytes[start..]).into_owned()
 }
 
-/// Kills whatever still runs for the member in `dir`: the process itself, its jobs and their
-/// supervisors. Gives how many processes that were.
+/// Kills every process that belongs to the master or minion in `dir`: the process itself, its jobs
+/// and their supervisors. Returns the number of killed processes.
 pub fn kill_all_of(dir: &Path) -> usize {
     let Ok(processes) = procfs::process::all_processes() else { return 0 };
 
@@ -257,29 +267,32 @@ pub fn kill_all_of(dir: &Path) -> usize {
     killed
 }
 
-/// Runs `program` to its end, with `input` on its standard input, and returns what it printed.
+/// Runs `program` to completion with `input` on its standard input, and returns its standard
+/// output.
+///
+/// Fails if the program cannot be started or exits with an error.
 pub fn run(program: &Path, arguments: &[String], input: &str) -> Result<String, ProcessError> {
     let name =
         program.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
 
-    let streams = |command: &mut Command| {
+    let run_with_input = |command: &mut Command| {
         let mut child =
             command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
         if let Some(mut stdin) = child.stdin.take() {
-            // One that reads nothing has ended by now, and its status says why.
+            // Ignore a broken pipe: the program has then exited, and its status gives the reason.
             let _ = stdin.write_all(input.as_bytes());
         }
         child.wait_with_output()
     };
 
-    let output = streams(Command::new(program).args(arguments)).map_err(|source| {
+    let output = run_with_input(Command::new(program).args(arguments)).map_err(|source| {
         ProcessError::Start { name: name.clone(), program: program.into(), source }
     })?;
-    let said = String::from_utf8_lossy(&output.stdout).into_owned();
+    let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
     if output.status.success() {
-        return Ok(said);
+        return Ok(stdout);
     }
 
-    let complaint = String::from_utf8_lossy(&output.stderr);
-    Err(ProcessError::Said { name, cause: format!("{}: {}", output.status, complaint.trim()) })
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    Err(ProcessError::Said { name, cause: format!("{}: {}", output.status, stderr.trim()) })
 }

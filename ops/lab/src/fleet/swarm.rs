@@ -1,8 +1,9 @@
-//! A swarm beside a cluster: `saltern-swarm`, started, told what to do, and listened to.
+//! Starts and controls `saltern-swarm`, the program that runs many simulated minions, through its
+//! standard input and output.
 //!
-//! **Invariants.** Its processes end with their owner. What it says is kept here as it says it:
-//! every event, and one answer for each order. Figures are asked for anew each time: old ones would
-//! show a condition that is over as met.
+//! The swarm's processes exit when their handle is dropped. Its output is queued here as it
+//! arrives: every event, and one reply for each command. Statistics are requested again each time,
+//! because old ones could show a condition as met that no longer holds.
 
 use super::bring_up::Cluster;
 use super::process::{DIR_VARIABLE, MEMBER_VARIABLE};
@@ -16,69 +17,71 @@ use tokio::process::{Child, ChildStdin, Command};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
-/// How long an order may take: thousands of minions that start anew on a busy machine.
+/// The timeout for one command to the swarm. It allows for restarting thousands of minions on a
+/// busy machine.
 const ORDER_PATIENCE: Duration = Duration::from_secs(120);
 
-/// Pause between two looks at its figures, for which every worker counts its minions.
+/// The pause between two polls of the swarm's statistics. Each poll makes every worker process
+/// count its minions.
 const LOOK: Duration = Duration::from_millis(200);
 
-/// How long a swarm may take to end when it is asked to.
+/// The time that the swarm has to exit after SIGTERM, before it is killed.
 const FAREWELL: Duration = Duration::from_secs(15);
 
-/// Bytes of its log's end that an error shows.
+/// The number of bytes from the end of the swarm's log that an error message includes.
 const LOG_TAIL_BYTES: usize = 2_000;
 
-/// Why a swarm does not do what it should. Messages name its log's end.
+/// An error in running or controlling the swarm of simulated minions.
 #[derive(Debug, thiserror::Error)]
 pub enum SwarmError {
-    /// It does not start, or its pipes fail.
+    /// The swarm could not be started, or a pipe to it failed.
     #[error("the swarm: {0}")]
     Io(#[from] std::io::Error),
-    /// It has ended.
+    /// The swarm has exited. Holds the end of its log.
     #[error("the swarm has ended; the end of its log:\n{0}")]
     Ended(String),
-    /// It did not take an order.
+    /// The swarm rejected a command, or did not reply to it properly.
     #[error("the swarm did not take the order {order:?}: {cause}")]
     Order {
-        /// Which.
+        /// The command that was sent.
         order: String,
-        /// What it said.
+        /// The reason for the failure.
         cause: String,
     },
-    /// A condition did not come true.
+    /// A condition did not become true in time.
     #[error("waited {seconds} s for {what} in vain; last seen: {seen:?}")]
     Waited {
-        /// For what.
+        /// A description of the awaited condition.
         what: String,
-        /// How long.
+        /// The duration of the wait, in seconds.
         seconds: u64,
-        /// The newest figures.
+        /// The swarm's latest statistics.
         seen: Box<Figures>,
     },
 }
 
-/// What a swarm is to be.
+/// The settings with which a swarm of simulated minions is started.
 #[derive(Debug, Clone)]
 pub struct SwarmPlan {
-    /// `saltern-minion`.
+    /// The path of `saltern-swarm`.
     pub program: PathBuf,
-    /// Minions.
+    /// The number of minions.
     pub count: usize,
-    /// Processes; as many as it takes if it is not said.
+    /// The number of worker processes. If `None`, the swarm uses as many as it needs.
     pub workers: Option<usize>,
-    /// Its directory, made if need be.
+    /// The directory for the swarm's configuration, data and log. It is created if necessary.
     pub dir: PathBuf,
-    /// Sessions of masters, `HOST:PORT`.
+    /// The session addresses of the masters, each as `HOST:PORT`.
     pub masters: Vec<String>,
-    /// What it pins.
+    /// The fingerprint of the cluster's CA, which the minions pin.
     pub ca_fingerprint: String,
-    /// Lines of configuration for every minion.
+    /// Extra lines for every minion's configuration.
     pub extra: String,
-    /// How many are started a second.
+    /// The number of minions to start per second.
     pub per_second: usize,
 }
 
-/// A running swarm.
+/// A handle to a running `saltern-swarm` process, which simulates many minions.
 pub struct Swarm {
     child: Child,
     stdin: Option<ChildStdin>,
@@ -89,65 +92,71 @@ pub struct Swarm {
 }
 
 impl Swarm {
-    /// Starts it. Nothing is waited for.
-    pub fn start(wanted: &SwarmPlan) -> Result<Self, SwarmError> {
-        std::fs::create_dir_all(&wanted.dir)?;
-        let config = wanted.dir.join("minion.yaml");
-        std::fs::write(&config, &wanted.extra)?;
-        let log = File::options().create(true).append(true).open(wanted.dir.join("log"))?;
-        let mut command = Command::new(&wanted.program);
+    /// Starts the swarm's process, without waiting for its minions to connect.
+    ///
+    /// Fails if its files cannot be written or the process cannot be spawned.
+    pub fn start(plan: &SwarmPlan) -> Result<Self, SwarmError> {
+        std::fs::create_dir_all(&plan.dir)?;
+        let config = plan.dir.join("minion.yaml");
+        std::fs::write(&config, &plan.extra)?;
+        let log = File::options().create(true).append(true).open(plan.dir.join("log"))?;
+
+        let mut command = Command::new(&plan.program);
         command.args(["--events", "--every", "60", "-c"]).arg(&config);
 
         command.args([
             "--count",
-            &wanted.count.to_string(),
+            &plan.count.to_string(),
             "--per-second",
-            &wanted.per_second.to_string(),
+            &plan.per_second.to_string(),
         ]);
 
         command.args([
             "--master",
-            &wanted.masters.join(","),
+            &plan.masters.join(","),
             "--ca-fingerprint",
-            &wanted.ca_fingerprint,
+            &plan.ca_fingerprint,
         ]);
 
         command
             .arg("--data-dir")
-            .arg(wanted.dir.join("data"))
+            .arg(plan.dir.join("data"))
             .arg("--roots")
-            .arg(wanted.dir.join("roots"));
-        if let Some(workers) = wanted.workers {
+            .arg(plan.dir.join("roots"));
+        if let Some(workers) = plan.workers {
             command.args(["--workers", &workers.to_string()]);
         }
 
-        command.env(MEMBER_VARIABLE, "swarm").env(DIR_VARIABLE, &wanted.dir);
+        command.env(MEMBER_VARIABLE, "swarm").env(DIR_VARIABLE, &plan.dir);
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(log).kill_on_drop(true);
         let mut child = command.spawn()?;
         let stdin = child.stdin.take();
 
+        // Sort the swarm's JSON output lines into events and replies, in the background.
         let stdout = child.stdout.take().ok_or_else(|| std::io::Error::other("it has no pipe"))?;
-        let (tell_event, events) = mpsc::unbounded_channel();
-        let (tell_answer, answers) = mpsc::unbounded_channel();
+        let (event_sender, events) = mpsc::unbounded_channel();
+        let (reply_sender, answers) = mpsc::unbounded_channel();
         let reader = tokio::spawn(async move {
             let mut lines = BufReader::new(stdout).lines();
             while let Ok(Some(line)) = lines.next_line().await {
-                // The receiver may be gone.
+                // Ignore send errors: the handle may already have been dropped.
                 match serde_json::from_str(&line) {
                     Ok(Line::Figures(_)) => {}
-                    Ok(Line::Event(event)) => drop(tell_event.send(event)),
-                    Ok(Line::Done(done)) => drop(tell_answer.send(Ok(done))),
-                    Ok(Line::Error(cause)) => drop(tell_answer.send(Err(cause))),
+                    Ok(Line::Event(event)) => drop(event_sender.send(event)),
+                    Ok(Line::Done(done)) => drop(reply_sender.send(Ok(done))),
+                    Ok(Line::Error(cause)) => drop(reply_sender.send(Err(cause))),
                     Err(error) => eprintln!("the swarm said {line:?}: {error}"),
                 }
             }
         });
 
-        Ok(Self { child, stdin, dir: wanted.dir.clone(), events, answers, reader })
+        Ok(Self { child, stdin, dir: plan.dir.clone(), events, answers, reader })
     }
 
-    /// Starts `count` minions in one worker at the masters of `cluster`, accepts their keys, and
-    /// waits until all work.
+    /// Starts `count` simulated minions in one worker process, accepts their keys in `cluster`, and
+    /// waits until all are attached. `extra` holds extra lines for their configuration.
+    ///
+    /// Fails if the swarm cannot be started, not all keys are accepted, or a step times out.
     pub async fn attach(
         cluster: &Cluster,
         dir: PathBuf,
@@ -180,28 +189,34 @@ impl Swarm {
             "{} keys were accepted",
             accepted.changed.len()
         );
+
         swarm
             .wait("every minion to work", ORDER_PATIENCE, |figures| figures.ready == count)
             .await?;
         Ok(swarm)
     }
 
-    /// Gives an order and waits for its answer.
+    /// Sends one command, such as `start` or `stop all`, to the swarm and waits for its reply.
+    ///
+    /// Fails if the swarm rejects the command, has exited, or does not reply in time.
     pub async fn order(&mut self, order: &str) -> Result<Done, SwarmError> {
         let stdin = self.stdin.as_mut().ok_or_else(|| std::io::Error::other("it has no pipe"))?;
         stdin.write_all(format!("{order}\n").as_bytes()).await?;
         stdin.flush().await?;
 
-        let refuse = |cause: &str| SwarmError::Order { order: order.into(), cause: cause.into() };
+        let command_error =
+            |cause: &str| SwarmError::Order { order: order.into(), cause: cause.into() };
         match tokio::time::timeout(ORDER_PATIENCE, self.answers.recv()).await {
             Ok(Some(Ok(done))) => Ok(done),
-            Ok(Some(Err(cause))) => Err(refuse(&cause)),
+            Ok(Some(Err(cause))) => Err(command_error(&cause)),
             Ok(None) => Err(self.ended()),
-            Err(_) => Err(refuse("no answer in time")),
+            Err(_) => Err(command_error("no answer in time")),
         }
     }
 
-    /// The figures of now.
+    /// Requests the swarm's current statistics, such as the number of attached minions.
+    ///
+    /// Fails if the swarm has exited or does not reply with statistics in time.
     pub async fn figures(&mut self) -> Result<Figures, SwarmError> {
         let done = self.order("figures").await?;
         done.figures.map(|figures| *figures).ok_or_else(|| SwarmError::Order {
@@ -210,25 +225,28 @@ impl Swarm {
         })
     }
 
-    /// Waits until its figures are `met`, at most `within`, and gives them.
+    /// Polls the swarm until its statistics meet `condition`, and returns those statistics. `what`
+    /// describes the condition for the error message.
+    ///
+    /// Fails if that takes longer than `within`, or the swarm stops replying.
     pub async fn wait(
         &mut self,
         what: &str,
         within: Duration,
-        met: impl Fn(&Figures) -> bool,
+        condition: impl Fn(&Figures) -> bool,
     ) -> Result<Figures, SwarmError> {
         let mut seen = Box::<Figures>::default();
-        let looks = async {
+        let poll = async {
             loop {
                 *seen = self.figures().await?;
-                if met(&seen) {
+                if condition(&seen) {
                     return Ok(());
                 }
                 tokio::time::sleep(LOOK).await;
             }
         };
 
-        match tokio::time::timeout(within, looks).await {
+        match tokio::time::timeout(within, poll).await {
             Ok(Ok(())) => Ok(*seen),
             Ok(Err(error)) => Err(error),
             Err(_) => {
@@ -237,7 +255,7 @@ impl Swarm {
         }
     }
 
-    /// The events since this was asked last.
+    /// Returns the events that the swarm has reported since the previous call.
     pub fn events(&mut self) -> Vec<Event> {
         let mut events = Vec::new();
         while let Ok(event) = self.events.try_recv() {
@@ -246,13 +264,15 @@ impl Swarm {
         events
     }
 
-    /// Asks it to end, and waits for that.
+    /// Stops the swarm with SIGTERM and waits for it to exit. Kills it if that takes too long.
+    ///
+    /// Fails if the process cannot be waited for or killed.
     pub async fn quit(mut self) -> Result<(), SwarmError> {
         drop(self.stdin.take());
         if let Some(pid) =
             self.child.id().and_then(|id| rustix::process::Pid::from_raw(i32::try_from(id).ok()?))
         {
-            // It may have ended by itself; that is what a signal wants anyway.
+            // Ignore the error: the process may already have exited.
             let _ = rustix::process::kill_process(pid, rustix::process::Signal::TERM);
         }
 
@@ -268,7 +288,8 @@ impl Swarm {
 }
 
 impl Drop for Swarm {
-    /// Its workers end with their input, which ends with it.
+    /// Stops reading the swarm's output. Dropping the child kills the swarm's main process, and its
+    /// workers then exit because their input closes.
     fn drop(&mut self) {
         self.reader.abort();
     }

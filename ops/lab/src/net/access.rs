@@ -1,5 +1,5 @@
-//! The access link of one host: a rate with a bounded queue, a delay and random loss. Pure: a seed
-//! decides.
+//! Simulates the access link of one host: a limited rate with a bounded queue, a delay and random
+//! loss. This module does no I/O, and a seed determines which packets are lost.
 //!
 //! All connections of the host share the link, as those of a machine behind a modem do. Each
 //! direction has a queue of its own, which drops the packets that do not fit.
@@ -12,11 +12,11 @@ use std::time::Duration;
 /// The properties of an access link. They are the same in both directions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AccessLink {
-    /// The rate, counting IP headers.
+    /// The link's rate, including IP headers.
     pub bits_per_second: NonZeroU64,
-    /// The most bytes that wait for their turn.
+    /// The maximum number of bytes that can wait to be sent.
     pub queue_bytes: u64,
-    /// The round trip of an idle link.
+    /// The round-trip time of an idle link.
     pub round_trip: Duration,
     /// The percentage of packets that are lost after they have passed the queue.
     pub loss_percent: u32,
@@ -32,7 +32,7 @@ impl AccessLink {
 #[derive(Debug)]
 pub(super) struct Direction {
     link: AccessLink,
-    /// When the last queued packet will have been sent.
+    /// The time at which the last queued packet will have been sent.
     idle_at: Duration,
     rng: ChaCha8Rng,
 }
@@ -42,8 +42,8 @@ impl Direction {
         Self { link, idle_at: Duration::ZERO, rng: ChaCha8Rng::seed_from_u64(seed) }
     }
 
-    /// Returns when a packet of `bytes` that enters at `now` reaches the other end, or `None` if it
-    /// is dropped or lost.
+    /// Returns the time at which a packet of `bytes` bytes that enters the link at `now` reaches
+    /// the other end. Returns `None` if the queue is full or the packet is lost.
     pub(super) fn pass(&mut self, bytes: usize, now: Duration) -> Option<Duration> {
         let sent_at = self.idle_at.max(now) + self.link.time_to_send(bytes as u64);
         if sent_at - now > self.link.time_to_send(self.link.queue_bytes) {

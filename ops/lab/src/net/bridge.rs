@@ -1,15 +1,14 @@
-//! A bridge between the hosts, in a namespace of its own, with a grudge in nftables: what is
-//! dropped is counted.
+//! Links the virtual hosts with a kernel bridge in its own namespace. A partition (grudge) is a set
+//! of nftables rules on the bridge, which count the packets that they drop.
 //!
 //! ```text
 //!   host's namespace   eth0 ══ p3 ─┐
-//!   host's namespace   eth0 ══ p4 ─┴─ br0, table bridge grudge      (namespace "wires": no way out)
+//!   host's namespace   eth0 ══ p4 ─┴─ br0, table bridge grudge   (namespace "wires", no uplink)
 //! ```
 //!
-//! A new grudge is one call of `nft`, and one transaction of it: there is no moment in which half
-//! of it holds. Only IP is dropped, so that the hosts go on finding each other. Resets are made by
-//! the receiving host itself (`table inet refuse`), because a bridge has no address to send them
-//! from.
+//! A new partition is applied in a single `nft` transaction, so it is never half in force. Only IP
+//! packets are dropped, so ARP keeps working. TCP resets are sent by the receiving host itself
+//! (`table inet refuse`), because a bridge has no address to send them from.
 
 use super::grudge::{Grudge, LOSS_PERCENT, Pair};
 use super::{Host, NetError};
@@ -18,11 +17,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::net::Ipv4Addr;
 
-/// The namespace of the bridge.
+/// The name of the network namespace that contains the bridge.
 const WIRES: &str = "wires";
 
-/// The script that links every host to the bridge. The last one may be the namespace of the run
-/// itself.
+/// Creates the bridge, connects every host to it with a veth pair, and installs the empty nftables
+/// rules. A host without a namespace is the test process itself.
 pub(super) fn lay(hosts: &[Host]) -> Result<(), NetError> {
     let mut script = format!(
         "set -e\n\
@@ -32,24 +31,27 @@ pub(super) fn lay(hosts: &[Host]) -> Result<(), NetError> {
          ip -n {WIRES} link set br0 up\n"
     );
 
+    // Host N gets a veth pair: `pN` is a port of the bridge, and `vN` becomes the host's `eth0`.
     for (number, host) in hosts.iter().enumerate() {
         let address = host.address;
-        let inside = host.namespace.as_ref().map(|name| format!("-n {name}")).unwrap_or_default();
-        let place = host.namespace.as_ref().map(|name| format!("netns {name}")).unwrap_or_default();
+        let namespace_option =
+            host.namespace.as_ref().map(|name| format!("-n {name}")).unwrap_or_default();
+        let move_to =
+            host.namespace.as_ref().map(|name| format!("netns {name}")).unwrap_or_default();
         let _ = writeln!(
             script,
             "ip link add v{number} type veth peer name p{number} netns {WIRES}\n\
              ip -n {WIRES} link set p{number} master br0 up"
         );
         if host.namespace.is_some() {
-            let _ = writeln!(script, "ip link set v{number} {place}");
+            let _ = writeln!(script, "ip link set v{number} {move_to}");
         }
 
         let _ = writeln!(
             script,
-            "ip {inside} link set v{number} name eth0\n\
-             ip {inside} addr add {address}/24 dev eth0\n\
-             ip {inside} link set eth0 up"
+            "ip {namespace_option} link set v{number} name eth0\n\
+             ip {namespace_option} addr add {address}/24 dev eth0\n\
+             ip {namespace_option} link set eth0 up"
         );
     }
 
@@ -57,7 +59,7 @@ pub(super) fn lay(hosts: &[Host]) -> Result<(), NetError> {
     nft(WIRES, &table()).map_err(NetError::Lay)
 }
 
-/// The table with nothing in it.
+/// Returns the nftables table that drops packets on the bridge, with empty sets of host pairs.
 fn table() -> String {
     format!(
         "table bridge grudge {{\n counter dropped {{ }}\n counter lost {{ }}\n\
@@ -70,6 +72,8 @@ fn table() -> String {
     )
 }
 
+/// Returns the `nft` command that adds `pairs` of hosts to `set`, or an empty string if there are
+/// none.
 fn elements(set: &str, pairs: &BTreeSet<Pair>) -> String {
     if pairs.is_empty() {
         return String::new();
@@ -79,7 +83,8 @@ fn elements(set: &str, pairs: &BTreeSet<Pair>) -> String {
     format!("add element bridge grudge {set} {{ {} }}\n", named.join(", "))
 }
 
-/// One transaction that makes `grudge` the only one.
+/// Returns an `nft` transaction that replaces the bridge's cut and lossy host pairs with those of
+/// the partition `grudge`.
 fn transaction(grudge: &Grudge) -> String {
     let mut script = String::from("flush set bridge grudge cut\nflush set bridge grudge lossy\n");
     script.push_str(&elements("cut", &grudge.cut));
@@ -87,7 +92,8 @@ fn transaction(grudge: &Grudge) -> String {
     script
 }
 
-/// What a receiver refuses: everything that comes from these addresses.
+/// Returns the nftables rules with which a host answers all TCP packets from the addresses in
+/// `from` with a reset.
 fn refusal(from: &[Ipv4Addr]) -> String {
     let from = from.iter().map(Ipv4Addr::to_string).collect::<Vec<_>>().join(", ");
     format!(
@@ -98,15 +104,17 @@ fn refusal(from: &[Ipv4Addr]) -> String {
     )
 }
 
-/// Makes `grudge` the only one. `before` is the one that held until now.
+/// Replaces the partition `before`, which is currently in force, with the partition `grudge`.
 pub(super) fn apply(hosts: &[Host], before: &Grudge, grudge: &Grudge) -> Result<(), NetError> {
     nft(WIRES, &transaction(grudge)).map_err(NetError::Change)?;
+
+    // Resets are sent by the receiving hosts, so replace the rules on each of them.
     let receivers = |grudge: &Grudge| {
-        let mut by: BTreeMap<usize, Vec<Ipv4Addr>> = BTreeMap::new();
+        let mut senders_by_receiver: BTreeMap<usize, Vec<Ipv4Addr>> = BTreeMap::new();
         for (from, to) in &grudge.refused {
-            by.entry(*to).or_default().push(hosts[*from].address);
+            senders_by_receiver.entry(*to).or_default().push(hosts[*from].address);
         }
-        by
+        senders_by_receiver
     };
 
     for to in receivers(before).keys() {
@@ -120,21 +128,22 @@ pub(super) fn apply(hosts: &[Host], before: &Grudge, grudge: &Grudge) -> Result<
     Ok(())
 }
 
-/// Packets that the grudge has kept from their receivers, since the hosts were laid.
+/// Returns the number of packets that the bridge has dropped since it was created, plus those that
+/// the current partition `grudge` has answered with a reset.
 pub(super) fn dropped(hosts: &[Host], grudge: &Grudge) -> Result<u64, NetError> {
-    let mut all = packets(
+    let mut total = packets(
         &run(WIRES, &["list", "counters", "table", "bridge", "grudge"])
             .map_err(NetError::Change)?,
     );
     let receivers: BTreeSet<usize> = grudge.refused.iter().map(|(_, to)| *to).collect();
     for to in receivers {
         let listed = run(hosts[to].name(), &["list", "counters", "table", "inet", "refuse"]);
-        all += packets(&listed.map_err(NetError::Change)?);
+        total += packets(&listed.map_err(NetError::Change)?);
     }
-    Ok(all)
+    Ok(total)
 }
 
-/// The sum of the packets of every counter in what `nft` lists.
+/// Sums the packet counts of all counters in the output of `nft list counters`.
 fn packets(listed: &str) -> u64 {
     let words: Vec<&str> = listed.split_whitespace().collect();
     words
@@ -144,17 +153,19 @@ fn packets(listed: &str) -> u64 {
         .sum()
 }
 
+/// Runs an `nft` script in the network namespace `namespace`.
 fn nft(namespace: &str, script: &str) -> Result<(), String> {
     tool("nsenter", &[&format!("--net=/run/netns/{namespace}"), "nft", "-f", "-"], script)
         .map(drop)
         .map_err(|error| error.to_string())
 }
 
+/// Runs `nft` with `arguments` in the network namespace `namespace`, and returns its output.
 fn run(namespace: &str, arguments: &[&str]) -> Result<String, String> {
     let namespace = format!("--net=/run/netns/{namespace}");
-    let words: Vec<&str> =
+    let command_line: Vec<&str> =
         [namespace.as_str(), "nft"].into_iter().chain(arguments.iter().copied()).collect();
-    tool("nsenter", &words, "").map_err(|error| error.to_string())
+    tool("nsenter", &command_line, "").map_err(|error| error.to_string())
 }
 
 #[cfg(test)]

@@ -1,43 +1,52 @@
-//! Who does not hear whom: grudges, and the shapes of partitions. Pure.
+//! Describes network partitions. As in Jepsen, a grudge lists the pairs of hosts between which
+//! traffic is blocked. This module builds grudges in the following shapes, and does no I/O.
 //!
 //! ```text
-//!   halves      1 2 | 3 4 5          one way     1 hears no host, all hosts hear 1
-//!   bridge      1 2 ─ 3 ─ 4 5        ring        each hears a majority, no two the same one
-//!   flaky       packets get lost     alone       the leader | all other hosts
+//!   halves    1 2 | 3 4 5
+//!   one way   1 receives nothing, but all hosts receive from 1
+//!   bridge    1 2 ─ 3 ─ 4 5
+//!   ring      each host reaches a majority, and no two reach the same one
+//!   flaky     some packets are lost
+//!   alone     the leader | all other hosts
 //! ```
 //!
-//! A pair is (sender, receiver): what the first sends does not reach the second. Hosts are numbers;
-//! who they are, the caller knows.
+//! A pair is (sender, receiver) and affects only that direction. Hosts are plain numbers, whose
+//! meaning is up to the caller.
 
 use rand::RngExt;
 use rand::seq::SliceRandom;
 use rand_chacha::ChaCha8Rng;
 use std::collections::BTreeSet;
 
-/// What the first sends does not reach the second.
+/// One direction of traffic between two hosts: the indexes of the sender and the receiver.
 pub type Pair = (usize, usize);
 
-/// What becomes of packets between hosts. Whatever is not named goes through.
+/// A network partition (Jepsen's term is grudge): the pairs of hosts between which packets are
+/// dropped or refused. Packets between all other pairs get through.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Grudge {
-    /// Dropped without a word.
+    /// The (sender, receiver) pairs whose packets are all dropped silently.
     pub cut: BTreeSet<Pair>,
-    /// Dropped with a chance of [`LOSS_PERCENT`].
+    /// The (sender, receiver) pairs whose packets are dropped with a probability of
+    /// [`LOSS_PERCENT`].
     pub lossy: BTreeSet<Pair>,
-    /// Answered with a reset in place of the receiver.
+    /// The (sender, receiver) pairs whose packets are answered with a TCP reset instead of
+    /// delivered.
     pub refused: BTreeSet<Pair>,
 }
 
-/// How many of a hundred packets a lossy way loses: a connection lives, and is slow.
+/// The percentage of packets that a lossy link drops. At this rate a connection survives but is
+/// slow.
 pub const LOSS_PERCENT: u32 = 20;
 
 impl Grudge {
-    /// Whether everything goes through.
+    /// Returns whether this partition blocks no packets at all.
     pub fn is_none(&self) -> bool {
         self.cut.is_empty() && self.lossy.is_empty() && self.refused.is_empty()
     }
 
-    /// Nothing goes between `these` and `those`, in either direction.
+    /// Returns a partition that drops all packets between the hosts in `these` and those in
+    /// `those`, in both directions.
     pub fn apart(these: &[usize], those: &[usize]) -> Self {
         let both = |one: &usize| {
             those.iter().flat_map(|other| [(*one, *other), (*other, *one)]).collect::<Vec<_>>()
@@ -45,57 +54,61 @@ impl Grudge {
         Self { cut: these.iter().flat_map(both).collect(), ..Self::default() }
     }
 
-    /// The hosts among `all` that may be kept from a leader with a majority: those without a
-    /// majority, and, where the rest do not all talk with each other, those of the rest that cannot
-    /// reach a peer. A leader on the other side of a bridge is as far away as one that is dead, and
-    /// as long as it leads no other master does.
+    /// Returns the hosts among `all` that this partition may cut off from a leader with a majority.
+    ///
+    /// These are the hosts that cannot reach a majority, plus any of the remaining hosts that
+    /// cannot reach another remaining host. That other host could be the leader. An unreachable
+    /// leader is as useless as a dead one, and no other master is elected while it keeps its
+    /// majority.
     pub fn doubtful(&self, all: &[usize]) -> BTreeSet<usize> {
-        let mut doubtful = self.without_majority(all);
-        let rest: Vec<usize> = all.iter().copied().filter(|one| !doubtful.contains(one)).collect();
-        let cut = |one: usize, other: usize| {
+        let mut affected = self.without_majority(all);
+        let rest: Vec<usize> = all.iter().copied().filter(|one| !affected.contains(one)).collect();
+        let is_blocked = |one: usize, other: usize| {
             [(one, other), (other, one)]
                 .iter()
                 .any(|pair| self.cut.contains(pair) || self.refused.contains(pair))
         };
-        let lacks = |one: &usize| rest.iter().any(|other| cut(*one, *other));
-        doubtful.extend(rest.iter().copied().filter(lacks));
-        doubtful
+        let misses_a_peer = |one: &usize| rest.iter().any(|other| is_blocked(*one, *other));
+        affected.extend(rest.iter().copied().filter(misses_a_peer));
+        affected
     }
 
-    /// The hosts among `all` that do not talk in both directions with a majority of `all`,
-    /// themselves included.
+    /// Returns the hosts among `all` that cannot communicate in both directions with a majority of
+    /// `all`. Each host counts itself towards that majority.
     pub fn without_majority(&self, all: &[usize]) -> BTreeSet<usize> {
-        let deaf = |from: usize, to: usize| {
+        let is_blocked = |from: usize, to: usize| {
             self.cut.contains(&(from, to)) || self.refused.contains(&(from, to))
         };
-        let talks = |one: usize| {
-            all.iter().filter(|other| !deaf(one, **other) && !deaf(**other, one)).count()
+        let reachable_count = |one: usize| {
+            all.iter()
+                .filter(|other| !is_blocked(one, **other) && !is_blocked(**other, one))
+                .count()
         };
-        all.iter().copied().filter(|one| 2 * talks(*one) <= all.len()).collect()
+        all.iter().copied().filter(|one| 2 * reachable_count(*one) <= all.len()).collect()
     }
 }
 
 /// The shape of a partition among masters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Shape {
-    /// A minority and a majority.
+    /// The masters are split into a minority and a majority.
     Halves,
-    /// One of them sends, and hears nothing.
+    /// One master can send but receives nothing.
     OneWay,
-    /// Two halves that only one of them talks with.
+    /// The masters are split into two halves, and one master can still reach both.
     Bridge,
-    /// Each talks with a majority, and no two with the same one.
+    /// Each master reaches a majority, but no two masters reach the same one.
     Ring,
-    /// Packets get lost between all of them.
+    /// Some packets are lost between all masters.
     Flaky,
-    /// The leader talks with no other host.
+    /// The leader is cut off from all other hosts.
     Alone,
-    /// The leader's connections are refused rather than lost.
+    /// Connections between the leader and the other masters are reset rather than dropped.
     Refused,
 }
 
 impl Shape {
-    /// All of them.
+    /// All partition shapes.
     pub const ALL: [Self; 7] = [
         Self::Halves,
         Self::OneWay,
@@ -106,7 +119,7 @@ impl Shape {
         Self::Refused,
     ];
 
-    /// For people.
+    /// Returns the shape's name for reports.
     pub fn word(self) -> &'static str {
         match self {
             Self::Halves => "halves",
@@ -119,8 +132,11 @@ impl Shape {
         }
     }
 
-    /// The grudge of this shape among `masters`, of whom `leader` leads. `others` are hosts that
-    /// lose the masters of the minority as well as the other masters do.
+    /// Builds a partition of this shape among the hosts in `masters`, whose current leader is
+    /// `leader`. `rng` decides which masters end up on which side.
+    ///
+    /// `others` are hosts that are not masters, such as minions. In the shapes `Halves`, `OneWay`
+    /// and `Alone`, they are on the majority's side. Other shapes do not affect them.
     pub fn grudge(
         self,
         masters: &[usize],
@@ -132,24 +148,30 @@ impl Shape {
         order.shuffle(rng);
 
         let minority = (order.len() - 1) / 2;
-        let rest =
+        let masters_except =
             |one: usize| masters.iter().copied().filter(|other| *other != one).collect::<Vec<_>>();
-        let with_others = |some: &[usize]| some.iter().chain(others).copied().collect::<Vec<_>>();
+        let with_others = |hosts: &[usize]| hosts.iter().chain(others).copied().collect::<Vec<_>>();
         match self {
             Self::Halves => Grudge::apart(&order[..minority], &with_others(&order[minority..])),
             Self::OneWay => {
                 let deaf = order[rng.random_range(0..order.len())];
                 Grudge {
-                    cut: with_others(&rest(deaf)).into_iter().map(|from| (from, deaf)).collect(),
+                    cut: with_others(&masters_except(deaf))
+                        .into_iter()
+                        .map(|from| (from, deaf))
+                        .collect(),
                     ..Grudge::default()
                 }
             }
+
+            // The master at index `minority` is in neither half, so it reaches both.
             Self::Bridge => Grudge::apart(&order[..minority], &order[minority + 1..]),
             Self::Ring => {
                 let count = order.len();
                 let mut grudge = Grudge::default();
 
-                // Each talks with as many neighbours on either side as a majority needs.
+                // Each master reaches just enough neighbours on either side to make a majority. Cut
+                // it off from all masters that are farther around the ring.
                 let reach = (count / 2).div_ceil(2);
                 for one in 0..count {
                     for step in reach + 1..count - reach {
@@ -166,10 +188,11 @@ impl Shape {
                     ..Grudge::default()
                 }
             }
-            Self::Alone => Grudge::apart(&[leader], &with_others(&rest(leader))),
-            Self::Refused => {
-                Grudge { refused: Grudge::apart(&[leader], &rest(leader)).cut, ..Grudge::default() }
-            }
+            Self::Alone => Grudge::apart(&[leader], &with_others(&masters_except(leader))),
+            Self::Refused => Grudge {
+                refused: Grudge::apart(&[leader], &masters_except(leader)).cut,
+                ..Grudge::default()
+            },
         }
     }
 }
@@ -179,6 +202,8 @@ mod tests {
     use super::*;
     use rand::SeedableRng;
 
+    /// Builds a partition of `shape` among `masters` masters with a fixed seed. Host 1 is the
+    /// leader, and the host after the last master is a minion.
     fn grudge(shape: Shape, masters: usize) -> Grudge {
         let all: Vec<usize> = (0..masters).collect();
         shape.grudge(&all, 1, &[masters], &mut ChaCha8Rng::seed_from_u64(7))
@@ -186,7 +211,7 @@ mod tests {
 
     #[test]
     fn every_shape_leaves_those_without_a_majority_that_it_says() {
-        for (shape, masters, lonely) in [
+        for (shape, masters, expected_count) in [
             (Shape::Halves, 5, 2),
             (Shape::Halves, 3, 1),
             (Shape::OneWay, 5, 1),
@@ -201,7 +226,7 @@ mod tests {
             assert!(!grudge.is_none(), "{shape:?} does nothing");
             assert_eq!(
                 grudge.without_majority(&all).len(),
-                lonely,
+                expected_count,
                 "{shape:?} of {masters}: {grudge:?}"
             );
         }
@@ -224,10 +249,10 @@ mod tests {
     #[test]
     fn in_a_ring_no_two_talk_with_the_same_majority() {
         let grudge = grudge(Shape::Ring, 5);
-        let talks = |one: usize| {
+        let reachable_from = |one: usize| {
             (0..5).filter(|other| !grudge.cut.contains(&(one, *other))).collect::<BTreeSet<_>>()
         };
-        let majorities: BTreeSet<_> = (0..5).map(talks).collect();
+        let majorities: BTreeSet<_> = (0..5).map(reachable_from).collect();
         assert_eq!(majorities.len(), 5, "{majorities:?}");
         assert!(majorities.iter().all(|majority| majority.len() == 3), "{majorities:?}");
         assert!(

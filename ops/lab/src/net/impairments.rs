@@ -1,33 +1,35 @@
-//! Network impairments: a packet is delayed, lost, duplicated or reordered. Pure: a seed decides.
+//! Decides whether a packet is delayed, lost, duplicated or reordered. This module does no I/O, and
+//! a seed determines every decision.
 
 use super::grudge::{Grudge, LOSS_PERCENT, Pair};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use std::time::Duration;
 
-/// How the links between hosts are.
+/// The quality of the simulated links between hosts: their delay and their rates of errors.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Weather {
-    /// How long a packet travels, one way.
+    /// The one-way delay of every packet.
     pub delay: Duration,
-    /// How much longer it may take, evenly drawn. More than the time between two packets lets them
-    /// overtake each other.
+    /// The maximum additional delay, which is drawn uniformly for each packet. If it exceeds the
+    /// time between two packets, they can be reordered.
     pub jitter: Duration,
-    /// How many of ten thousand packets are lost.
+    /// The number of packets in 10,000 that are lost.
     pub loss: u32,
-    /// How many of ten thousand arrive twice.
+    /// The number of packets in 10,000 that are delivered twice.
     pub doubled: u32,
-    /// How many of ten thousand take a detour of three times the delay, and come after what was
-    /// sent later.
+    /// The number of packets in 10,000 that take three times the delay, and so arrive after packets
+    /// that were sent later.
     pub detour: u32,
 }
 
 impl Weather {
-    /// Clear: packets arrive at once.
+    /// A perfect link, on which every packet arrives at once.
     pub const CLEAR: Self =
         Self { delay: Duration::ZERO, jitter: Duration::ZERO, loss: 0, doubled: 0, detour: 0 };
 
-    /// A bad day in one country: 4 to 6 ms, one packet in a hundred lost, some doubled, some late.
+    /// A bad link within one country: 4 to 6 ms of delay, 1 % loss, and some duplicated and late
+    /// packets.
     pub const BAD: Self = Self {
         delay: Duration::from_millis(4),
         jitter: Duration::from_millis(2),
@@ -36,7 +38,7 @@ impl Weather {
         detour: 100,
     };
 
-    /// Regions: 25 ms each way and a little loss.
+    /// A link between regions: 25 ms each way and a little loss.
     pub const FAR: Self = Self {
         delay: Duration::from_millis(25),
         jitter: Duration::from_millis(3),
@@ -46,38 +48,40 @@ impl Weather {
     };
 }
 
-/// What was done to packets so far.
+/// The counts of packets that the simulated network has delivered, lost, duplicated and reordered.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Felt {
-    /// Packets that were carried.
+    /// The number of packets that were passed on.
     pub carried: u64,
-    /// Lost to the weather.
+    /// The number of packets that were lost at random.
     pub lost: u64,
-    /// Arrived twice.
+    /// The number of packets that were delivered twice.
     pub doubled: u64,
-    /// Overtaken by a later one of the same pair.
+    /// The number of packets that arrived before an earlier packet between the same two hosts.
     pub overtaken: u64,
-    /// Kept from their receivers by grudges.
+    /// The number of packets that a partition blocked.
     pub dropped: u64,
 }
 
-/// The impairments of one run.
+/// The model that decides the fate of each packet, from the link conditions and the current
+/// partition.
 #[derive(Debug)]
 pub struct Impairments {
     weather: Weather,
     grudge: Grudge,
     rng: ChaCha8Rng,
     felt: Felt,
-    /// When the last packet of each pair arrives.
+    /// The latest arrival time so far for each pair of sender and receiver, to detect reordering.
     last: std::collections::BTreeMap<Pair, Duration>,
 }
 
 impl Impairments {
-    /// Impairments in this weather.
-    pub fn new(weather: Weather, seed: u64) -> Self {
+    /// Creates a model with the given link conditions and no partition. `seed` determines all its
+    /// random decisions.
+    pub fn new(conditions: Weather, seed: u64) -> Self {
         let rng = ChaCha8Rng::seed_from_u64(seed);
         Self {
-            weather,
+            weather: conditions,
             grudge: Grudge::default(),
             rng,
             felt: Felt::default(),
@@ -85,22 +89,27 @@ impl Impairments {
         }
     }
 
-    /// Makes `grudge` the only one.
+    /// Replaces the current partition with `grudge`.
     pub fn apply(&mut self, grudge: &Grudge) {
         self.grudge.clone_from(grudge);
     }
 
-    /// What was done so far.
+    /// Returns the counts of packets that were delivered, lost, duplicated and reordered so far.
     pub fn felt(&self) -> Felt {
         self.felt
     }
 
-    /// When a packet that is sent at `now` arrives: never, once or twice. A refused way is a cut
-    /// one here: a switch has no address to answer from.
+    /// Returns the arrival times of a packet that is sent at `now` between the hosts in `pair`.
+    /// There are none if the packet is lost, and two if it is duplicated.
+    ///
+    /// Packets that the partition would answer with a reset are dropped instead, because the switch
+    /// has no address to answer from.
     pub fn send(&mut self, pair: Pair, now: Duration) -> Vec<Duration> {
         let chance = |rng: &mut ChaCha8Rng, of_ten_thousand: u32| {
             rng.random_range(0..10_000) < of_ten_thousand
         };
+
+        // Drop the packet if the partition blocks it, or at random.
         let cut = self.grudge.cut.contains(&pair) || self.grudge.refused.contains(&pair);
         if cut || self.grudge.lossy.contains(&pair) && chance(&mut self.rng, LOSS_PERCENT * 100) {
             self.felt.dropped += 1;
@@ -115,6 +124,7 @@ impl Impairments {
         self.felt.carried += 1;
         self.felt.doubled += u64::from(copies == 2);
 
+        // Delay each copy independently.
         let mut arrivals = Vec::with_capacity(copies);
         for _ in 0..copies {
             let jitter = self.weather.jitter.mul_f64(self.rng.random::<f64>());
@@ -140,7 +150,7 @@ mod tests {
 
     #[test]
     fn the_same_seed_makes_the_same_impairments_and_bad_weather_is_felt() {
-        let travel = |seed: u64| {
+        let send_packets = |seed: u64| {
             let mut impairments = Impairments::new(Weather::BAD, seed);
             let at = |step: u64| Duration::from_micros(100 * step);
             let arrivals: Vec<_> =
@@ -148,14 +158,14 @@ mod tests {
             (arrivals, impairments.felt())
         };
 
-        let (arrivals, felt) = travel(3);
-        assert_eq!(travel(3), (arrivals, felt));
-        assert_ne!(travel(4).1, felt);
+        let (arrivals, counts) = send_packets(3);
+        assert_eq!(send_packets(3), (arrivals, counts));
+        assert_ne!(send_packets(4).1, counts);
         assert!(
-            (100..400).contains(&felt.lost)
-                && (40..200).contains(&felt.doubled)
-                && felt.overtaken > 100,
-            "{felt:?}"
+            (100..400).contains(&counts.lost)
+                && (40..200).contains(&counts.doubled)
+                && counts.overtaken > 100,
+            "{counts:?}"
         );
     }
 

@@ -1,9 +1,11 @@
-//! Hosts of a run: one network namespace each, linked by a bridge or by a switch of our own, and
-//! grudges between them.
+//! A virtual network for a test run. Each host is a Linux network namespace, and the hosts are
+//! linked by a kernel bridge or by a switch in this process. A grudge, as in Jepsen, is a set of
+//! rules that blocks traffic between hosts.
 //!
 //! ```text
-//!   Wires::Bridge     veth pairs and a bridge; grudges in nftables; as fast as the machine        (net/bridge.rs)
-//!   Wires::Switch     one TUN device a host, all held by this process: delay, loss, copies, order  (net/switch.rs)
+//!   Bridge   veth pairs and a bridge; grudges in nftables; full speed        (net/bridge.rs)
+//!   Switch   one TUN device per host, all held by this process; can delay,
+//!            lose, duplicate and reorder packets                             (net/switch.rs)
 //! ```
 //!
 //! | host | address |
@@ -13,10 +15,10 @@
 //! | `swarm` | 10.77.0.200 |
 //! | the run itself, which acts as an operator and at times poses as a minion | 10.77.0.250 |
 //!
-//! **Invariants.** A grudge replaces the one before it, whole. What it kept from its receivers is
-//! counted: a partition in which no packet was dropped does not count. The APIs of the masters are
-//! unix sockets, which no grudge reaches: clients see every master as it is, as operators on the
-//! masters' own hosts do.
+//! A new grudge completely replaces the previous one. The packets that it blocks are counted,
+//! because a partition that dropped no packet has tested nothing. The masters' APIs are Unix
+//! sockets, which no grudge affects. So clients can always see the true state of every master, like
+//! operators on the master's own host.
 
 pub mod access;
 mod bridge;
@@ -37,19 +39,19 @@ use std::net::Ipv4Addr;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-/// The first three numbers of every address.
+/// The first three octets of every address in the virtual network.
 const NETWORK: [u8; 3] = [10, 77, 0];
 
-/// The last number of the address of the run itself.
+/// The last octet of the address of the test process itself.
 const OWN_HOST: usize = 250;
 
-/// One host.
+/// One host of the virtual network.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Host {
-    /// Its namespace, which bears the name of the member that lives there; nothing for the run's
-    /// own.
+    /// The host's network namespace, which is named after the master, minion or swarm that runs in
+    /// it. `None` for the namespace of the test process itself.
     pub namespace: Option<String>,
-    /// Its address.
+    /// The host's IP address.
     pub address: Ipv4Addr,
 }
 
@@ -59,35 +61,37 @@ impl Host {
     }
 }
 
-/// Why the hosts are not as they should be.
+/// An error in creating or changing the virtual network.
 #[derive(Debug, thiserror::Error)]
 pub enum NetError {
-    /// They cannot be made.
+    /// The hosts or their links could not be created.
     #[error("hosts cannot be made: {0}")]
     Lay(String),
-    /// A grudge cannot be made or looked at.
+    /// The rules of a network partition could not be applied or read.
     #[error("a grudge between hosts: {0}")]
     Change(String),
-    /// A device fails.
+    /// A TUN device or the thread of the switch could not be set up.
     #[error("a switch's device: {0}")]
     Device(#[from] std::io::Error),
 }
 
-/// What links the hosts.
+/// The kind of link between the hosts of the virtual network.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Wires {
-    /// As fast as the machine.
+    /// A kernel bridge, which runs at the full speed of the machine.
     Bridge,
-    /// As slow and unreliable as the weather.
+    /// A switch in this process, which delays, loses and duplicates packets as specified.
     Switch(Weather),
 }
 
+/// The running link between the hosts. For a bridge, it remembers the partition that is in force.
 enum Link {
     Bridge { grudge: Grudge },
     Switch(switch::Switch),
 }
 
-/// The hosts of a run and what is between them.
+/// A virtual network of masters, minions, a swarm and the test process, which can be partitioned.
+/// Hosts are identified by their index, in that order.
 pub struct Net {
     hosts: Vec<Host>,
     link: Link,
@@ -96,9 +100,18 @@ pub struct Net {
 }
 
 impl Net {
-    /// Makes the namespaces of `masters` masters, `minions` minions and a swarm, and links them.
-    /// This process must be in the namespaces of a run.
-    pub fn lay(masters: usize, minions: usize, wires: Wires, seed: u64) -> Result<Self, NetError> {
+    /// Creates and links the network namespaces of `masters` masters, `minions` minions and a
+    /// swarm. `seed` determines the random impairments of a switch.
+    ///
+    /// This process must already run in its own namespaces (see [`crate::inside`]).
+    ///
+    /// Fails if a namespace or a network device cannot be created.
+    pub fn lay(
+        masters: usize,
+        minions: usize,
+        link_kind: Wires,
+        seed: u64,
+    ) -> Result<Self, NetError> {
         let named =
             |name: String, last: usize| Host { namespace: Some(name), address: address(last) };
         let mut hosts: Vec<Host> =
@@ -106,6 +119,8 @@ impl Net {
         hosts.extend((1..=minions).map(|number| named(format!("minion-{number}"), 100 + number)));
         hosts.push(named("swarm".into(), 200));
         hosts.push(Host { namespace: None, address: address(OWN_HOST) });
+
+        // Create one named network namespace per host.
         let mut script = "set -e\n\
                           ip link set lo up\n\
                           mkdir -p /run/netns\n\
@@ -115,43 +130,48 @@ impl Net {
             script.push_str(&format!("ip netns add {name}\nip -n {name} link set lo up\n"));
         }
 
-        // The run's own namespace has a name as well, for tools that enter namespaces by name.
+        // Name the test process's own namespace too, for tools that enter namespaces by name.
         script.push_str("touch /run/netns/run\nmount --bind /proc/self/ns/net /run/netns/run\n");
         tool("sh", &["-s"], &script).map_err(|error| NetError::Lay(error.to_string()))?;
 
-        let link = match wires {
+        let link = match link_kind {
             Wires::Bridge => {
                 bridge::lay(&hosts)?;
                 Link::Bridge { grudge: Grudge::default() }
             }
-            Wires::Switch(weather) => Link::Switch(switch::Switch::lay(&hosts, weather, seed)?),
+            Wires::Switch(conditions) => {
+                Link::Switch(switch::Switch::lay(&hosts, conditions, seed)?)
+            }
         };
 
         Ok(Self { hosts, link, masters, minions })
     }
 
-    /// The addresses of the masters.
+    /// Returns the addresses of the masters.
     pub fn masters(&self) -> Vec<Ipv4Addr> {
         self.hosts[..self.masters].iter().map(|host| host.address).collect()
     }
 
-    /// The hosts of minions, of the swarm and of the run itself.
+    /// Returns the indexes of all hosts that are not masters: the minions, the swarm and the test
+    /// process.
     pub fn others(&self) -> Vec<usize> {
         (self.masters..self.hosts.len()).collect()
     }
 
-    /// The host of a minion.
+    /// Returns the host index of the minion with index `number`, or `None` if there is no such
+    /// minion.
     pub fn minion(&self, number: usize) -> Option<usize> {
         (number < self.minions).then_some(self.masters + number)
     }
 
-    /// Returns the address of the run itself.
+    /// Returns the address of the test process itself.
     pub fn own_address(&self) -> Ipv4Addr {
         address(OWN_HOST)
     }
 
-    /// Puts `host` behind `link`, which replaces an earlier one. Fails on a bridge, which cannot
-    /// delay packets.
+    /// Puts the host with index `host` behind `link`, replacing any earlier access link.
+    ///
+    /// Fails if the hosts are linked by a bridge, which cannot delay packets.
     pub fn set_access_link(&mut self, host: usize, link: AccessLink) -> Result<(), NetError> {
         match &self.link {
             Link::Bridge { .. } => {
@@ -167,8 +187,10 @@ impl Net {
     /// Makes `algorithm` the congestion control of new connections between hosts, whatever the
     /// kernel's default is.
     ///
-    /// This changes routes and no setting of the kernel. A process can still select another
-    /// algorithm for a connection.
+    /// This changes routes, not kernel settings. A process can still select another algorithm for a
+    /// connection.
+    ///
+    /// Fails if a route cannot be replaced, for example because the kernel lacks the algorithm.
     pub fn set_default_congestion(&self, algorithm: &str) -> Result<(), NetError> {
         let device = match self.link {
             Link::Bridge { .. } => "eth0",
@@ -188,7 +210,9 @@ impl Net {
         tool("sh", &["-s"], &script).map(drop).map_err(|error| NetError::Lay(error.to_string()))
     }
 
-    /// Makes `grudge` the only one.
+    /// Partitions the network as `grudge` describes, replacing any previous partition.
+    ///
+    /// Fails if the nftables rules of a bridge cannot be changed.
     pub fn apply(&mut self, grudge: &Grudge) -> Result<(), NetError> {
         match &mut self.link {
             Link::Bridge { grudge: before } => {
@@ -203,13 +227,17 @@ impl Net {
         }
     }
 
-    /// Lets everything through.
+    /// Removes any partition, so that all hosts can reach each other again.
+    ///
+    /// Fails if the nftables rules of a bridge cannot be changed.
     pub fn heal(&mut self) -> Result<(), NetError> {
         self.apply(&Grudge::default())
     }
 
-    /// Packets that grudges have kept from their receivers so far. Packets that were refused count
-    /// while their grudge holds.
+    /// Returns the number of packets that partitions have blocked so far. On a bridge, packets that
+    /// were answered with a reset only count while their partition is in force.
+    ///
+    /// Fails if the nftables counters of a bridge cannot be read.
     pub fn dropped(&self) -> Result<u64, NetError> {
         match &self.link {
             Link::Bridge { grudge } => bridge::dropped(&self.hosts, grudge),
@@ -217,7 +245,8 @@ impl Net {
         }
     }
 
-    /// What the weather did to packets: lost, doubled and overtaken. Nothing on a bridge.
+    /// Returns how many packets the switch has carried, lost, duplicated and reordered. Returns
+    /// `None` if the hosts are linked by a bridge.
     pub fn weather(&self) -> Option<impairments::Felt> {
         match &self.link {
             Link::Bridge { .. } => None,
@@ -225,7 +254,8 @@ impl Net {
         }
     }
 
-    /// Among the masters, those that `grudge` may keep from a leader with a majority.
+    /// Returns the indexes of the masters that the partition `grudge` may cut off from a leader
+    /// that has a majority.
     pub fn doubtful(&self, grudge: &Grudge) -> BTreeSet<usize> {
         let all: Vec<usize> = (0..self.masters).collect();
         grudge.doubtful(&all)
@@ -237,12 +267,17 @@ fn address(last: usize) -> Ipv4Addr {
     Ipv4Addr::new(one, two, three, cast::saturating::<u8>(last))
 }
 
-/// Environment variable with a control group that a member's process enters before it begins.
+/// The environment variable that names a cgroup directory. A master or minion that is started
+/// through a launcher script joins that cgroup first.
 pub const GROUP_VARIABLE: &str = "SALTERN_REAL_CGROUP";
 
-/// Writes a program of the same name as `program` into `dir` that starts `program` on the host of
-/// the member that is meant: the one whose name the environment says, or whose directory holds the
-/// configuration that is named.
+/// Writes a launcher script into `dir` that runs `program` on the virtual host of a master or
+/// minion, and returns the script's path. The script has the same file name as `program`.
+///
+/// The host is named after the directory of a `.yaml` argument. Without such an argument, the name
+/// comes from [`MEMBER_VARIABLE`].
+///
+/// Fails if the script cannot be written.
 pub fn starter(dir: &Path, program: &Path) -> Result<PathBuf, Absent> {
     let failed = |error: std::io::Error| Absent(format!("{}: {error}", dir.display()));
     std::fs::create_dir_all(dir).map_err(failed)?;

@@ -1,14 +1,16 @@
-//! The switch: one TUN device in every host's namespace, all held by this process, and a heap of
-//! packets that are under way.
+//! A network switch in user space. This process holds one TUN device in every host's namespace, and
+//! keeps the packets in flight in a heap that is ordered by arrival time.
 //!
 //! ```text
-//!   host ─ tun0 ─▶ reader (a task a host) ─▶ Impairments::send ─▶ heap by arrival ─▶ carrier (one task) ─ tun0 ─▶ host
+//!   host ─ tun0 ─▶ reader (one task per host) ─▶ Impairments::send ─▶ heap by arrival time
+//!                                                                           │
+//!   host ◀─ tun0 ─ delivery (one task) ◀────────────────────────────────────┘
 //! ```
 //!
-//! **Invariants.** What becomes of a packet is decided by
-//! [`Impairments`](super::impairments::Impairments) and by the [access links](super::access) of its
-//! sender and receiver alone. The heap is bounded: what finds it full is lost, as in a router. The
-//! switch has a thread of its own, so that busy clients do not delay packets.
+//! The fate of a packet is decided only by [`Impairments`](super::impairments::Impairments) and by
+//! the [access links](super::access) of its sender and receiver. The heap is bounded, and a packet
+//! that finds it full is lost, as in a router. The switch has its own thread, so that busy clients
+//! do not delay packets.
 
 use super::access::{AccessLink, Direction};
 use super::grudge::{Grudge, Pair};
@@ -29,42 +31,46 @@ use tokio::net::unix::pipe::Receiver;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
-/// Longest packet, in bytes: the interfaces' MTU and some.
+/// The size of the buffer for one packet, in bytes. It is somewhat larger than the interfaces' MTU.
 const PACKET_BYTES_MAX: usize = 2_048;
 
-/// Packets that may be under way: what 100 Mbit/s fill in half a second.
+/// The maximum number of packets in flight, which is about half a second of traffic at 100 Mbit/s.
 const UNDER_WAY_MAX: usize = 8_192;
 
-/// A packet under way: when it arrives, its number among all, where, and its bytes.
+/// A packet in flight: its arrival time, its sequence number, the receiving host and its bytes.
+/// `Reverse` makes the heap yield the earliest arrival first.
 type Travelling = Reverse<(Duration, u64, usize, Vec<u8>)>;
 
+/// The mutable state of the switch: the packets in flight and the models that delay them.
 struct State {
     impairments: Impairments,
     under_way: BinaryHeap<Travelling>,
+    /// The number of packets queued so far. It keeps packets with equal arrival times in order.
     count: u64,
-    /// The access links by host, in the direction away from it.
+    /// The outgoing direction of each host's access link, by host index.
     uplinks: BTreeMap<usize, Direction>,
-    /// The access links by host, in the direction towards it.
+    /// The incoming direction of each host's access link, by host index.
     downlinks: BTreeMap<usize, Direction>,
     seed: u64,
 }
 
-/// Returns when a packet that reaches an access link at `now` has passed it. A host without one
-/// adds no time.
+/// Returns the time at which a packet that enters an access link at `now` leaves it, or `None` if
+/// the link drops it. Without an access link, returns `now`.
 fn pass(direction: Option<&mut Direction>, packet: &[u8], now: Duration) -> Option<Duration> {
     direction.map_or(Some(now), |direction| direction.pass(packet.len(), now))
 }
 
+/// The data that the switch's handle and its packet-forwarding tasks share.
 struct Shared {
     state: Mutex<State>,
-    /// Something was sent that may arrive before everything else.
+    /// The signal that a packet was queued, which may be due before all others.
     sent: Notify,
     clock: SystemClock,
     addresses: Vec<Ipv4Addr>,
 }
 
 impl Shared {
-    /// A packet came from a host: decides what becomes of it.
+    /// Handles a packet from the host `from`: drops it, or queues it for its arrival time.
     fn take(&self, from: usize, packet: &[u8]) {
         let Some(to) = receiver(packet)
             .and_then(|address| self.addresses.iter().position(|other| *other == address))
@@ -74,6 +80,9 @@ impl Shared {
 
         let now = self.clock.monotonic();
         let mut state = self.state.lock();
+
+        // The packet crosses the sender's access link, the network, and the receiver's access link.
+        // Each can drop it, and the network can also duplicate it.
         let Some(sent) = pass(state.uplinks.get_mut(&from), packet, now) else { return };
         for at in state.impairments.send((from, to) as Pair, sent) {
             let Some(at) = pass(state.downlinks.get_mut(&to), packet, at) else { continue };
@@ -88,7 +97,8 @@ impl Shared {
         self.sent.notify_one();
     }
 
-    /// The packets that have arrived, and how long until the next one does.
+    /// Removes and returns the packets that are due, each with its receiving host. Also returns the
+    /// time until the next packet is due, or `None` if no packet is left.
     fn due(&self) -> (Vec<(usize, Vec<u8>)>, Option<Duration>) {
         let now = self.clock.monotonic();
         let mut state = self.state.lock();
@@ -106,14 +116,14 @@ impl Shared {
     }
 }
 
-/// Where an IPv4 packet goes.
+/// Returns the destination address of an IPv4 packet, or `None` for any other packet.
 fn receiver(packet: &[u8]) -> Option<Ipv4Addr> {
     let is_v4 = packet.first().is_some_and(|first| first >> 4 == 4);
     let bytes: [u8; 4] = packet.get(16..20)?.try_into().ok()?;
     is_v4.then(|| Ipv4Addr::from(bytes))
 }
 
-/// The switch of a run.
+/// A handle to the user-space switch that links the virtual hosts. Dropping it stops the switch.
 pub(super) struct Switch {
     shared: Arc<Shared>,
     stop: CancellationToken,
@@ -121,29 +131,31 @@ pub(super) struct Switch {
 }
 
 impl Switch {
-    /// Gives every host a device and begins to carry.
-    pub(super) fn lay(hosts: &[Host], weather: Weather, seed: u64) -> Result<Self, NetError> {
+    /// Gives every host a TUN device and starts the thread that forwards packets between them.
+    pub(super) fn lay(hosts: &[Host], conditions: Weather, seed: u64) -> Result<Self, NetError> {
+        // Create each device in this namespace, then move it to its host and configure it there.
         let mut devices = Vec::new();
         for (number, host) in hosts.iter().enumerate() {
-            let made = format!("t{number}");
-            devices.push(tun::open(&made)?);
+            let device_name = format!("t{number}");
+            devices.push(tun::open(&device_name)?);
             let address = host.address;
 
             let name = host.namespace.as_deref();
-            let inside = name.map(|name| format!("-n {name}")).unwrap_or_default();
-            let moved =
-                name.map(|name| format!("ip link set {made} netns {name}\n")).unwrap_or_default();
+            let namespace_option = name.map(|name| format!("-n {name}")).unwrap_or_default();
+            let move_command = name
+                .map(|name| format!("ip link set {device_name} netns {name}\n"))
+                .unwrap_or_default();
             let script = format!(
                 "set -e\n\
-                 {moved}ip {inside} link set {made} name tun0\n\
-                 ip {inside} addr add {address}/32 dev tun0\n\
-                 ip {inside} link set tun0 mtu 1400 up\n\
-                 ip {inside} route add 10.77.0.0/24 dev tun0\n"
+                 {move_command}ip {namespace_option} link set {device_name} name tun0\n\
+                 ip {namespace_option} addr add {address}/32 dev tun0\n\
+                 ip {namespace_option} link set tun0 mtu 1400 up\n\
+                 ip {namespace_option} route add 10.77.0.0/24 dev tun0\n"
             );
             tool("sh", &["-s"], &script).map_err(|error| NetError::Lay(error.to_string()))?;
         }
 
-        let impairments = Impairments::new(weather, seed);
+        let impairments = Impairments::new(conditions, seed);
         let state = Mutex::new(State {
             impairments,
             under_way: BinaryHeap::new(),
@@ -158,13 +170,14 @@ impl Switch {
             Arc::new(Shared { state, sent: Notify::new(), clock: SystemClock::new(), addresses });
         let stop = CancellationToken::new();
 
-        let carried = Arc::clone(&shared);
+        // Forward packets on a dedicated thread until the switch is dropped.
+        let thread_shared = Arc::clone(&shared);
         let stopped = stop.clone();
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let thread = std::thread::Builder::new().name("switch".into()).spawn(move || {
             runtime.block_on(async {
                 tokio::select! {
-                    () = carry(carried, devices) => {}
+                    () = carry(thread_shared, devices) => {}
                     () = stopped.cancelled() => {}
                 }
             });
@@ -180,7 +193,7 @@ impl Switch {
     pub(super) fn set_access_link(&self, host: usize, link: AccessLink) {
         let mut state = self.shared.state.lock();
 
-        // Each new link loses other packets than the one before.
+        // Advance the seed, so that each new link loses different packets than the previous one.
         let seed = state.seed.wrapping_add(2);
         state.seed = seed;
         state.uplinks.insert(host, Direction::new(link, seed));
@@ -200,19 +213,20 @@ impl Drop for Switch {
     fn drop(&mut self) {
         self.stop.cancel();
         if let Some(thread) = self.thread.take() {
-            // A panic of the switch was told by its thread.
+            // Ignore a panic of the switch's thread, which has already printed its message.
             let _ = thread.join();
         }
     }
 }
 
-/// Carries packets until it is dropped.
+/// Forwards packets between the hosts' TUN `devices`, each at its arrival time, until this future
+/// is dropped.
 async fn carry(shared: Arc<Shared>, devices: Vec<File>) {
     let mut readers = tokio::task::JoinSet::new();
     for (from, device) in devices.iter().enumerate() {
-        // A device is read as a pipe is: whole packets, when there are some.
+        // A TUN device can be polled like a pipe. Each read returns one whole packet.
         match device.try_clone().and_then(Receiver::from_file_unchecked) {
-            Ok(end) => drop(readers.spawn(read(Arc::clone(&shared), from, end))),
+            Ok(reader) => drop(readers.spawn(read(Arc::clone(&shared), from, reader))),
             Err(error) => {
                 tracing::error!(%error, "a device of the switch cannot be waited for");
                 return;
@@ -223,7 +237,7 @@ async fn carry(shared: Arc<Shared>, devices: Vec<File>) {
     loop {
         let (due, wait) = shared.due();
         for (to, packet) in due {
-            // A host that takes no more loses the packet, as a full queue does.
+            // If the host cannot take the packet, it is lost, as with a full queue.
             let _ = (&devices[to]).write(&packet);
         }
 
@@ -234,14 +248,14 @@ async fn carry(shared: Arc<Shared>, devices: Vec<File>) {
     }
 }
 
-/// Takes what one host sends.
-async fn read(shared: Arc<Shared>, from: usize, end: Receiver) {
+/// Reads the packets that the host `from` sends through its TUN device, and queues them in the
+/// switch.
+async fn read(shared: Arc<Shared>, from: usize, device: Receiver) {
     let mut packet = [0; PACKET_BYTES_MAX];
-    while end.readable().await.is_ok() {
-        // A read gives one packet, however many there are: all of them are taken before the next
-        // event is waited for.
+    while device.readable().await.is_ok() {
+        // Each read returns only one packet, so drain the device before waiting again.
         loop {
-            match end.try_read(&mut packet) {
+            match device.try_read(&mut packet) {
                 Ok(count) => shared.take(from, &packet[..count]),
                 Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => break,
                 Err(error) => {

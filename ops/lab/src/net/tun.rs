@@ -1,24 +1,27 @@
-//! A TUN device: a network interface whose packets this process reads and writes. The only code of
-//! this crate that is not memory-safe by construction.
+//! Creates a TUN device: a network interface whose packets this process reads and writes. This is
+//! the crate's only unsafe code.
 
 use rustix::ioctl::{Opcode, Setter, ioctl};
 use std::fs::File;
 use std::os::unix::fs::OpenOptionsExt;
 
-/// `TUNSETIFF` (linux/if_tun.h: `_IOW('T', 202, int)`).
+/// The ioctl that creates a TUN device (`_IOW('T', 202, int)` in linux/if_tun.h).
 const TUNSETIFF: Opcode = 0x4004_54ca;
 
-/// `IFF_TUN | IFF_NO_PI`: whole IP packets, nothing before them.
+/// The device flags `IFF_TUN | IFF_NO_PI`, which select plain IP packets without an extra header.
 const FLAGS: u16 = 0x1001;
 
-/// Bytes of an interface's name in `struct ifreq`, with the zero at its end.
+/// The size of the interface name in `struct ifreq`, in bytes, including the terminating NUL.
 const NAME_BYTES: usize = 16;
 
-/// Bytes of `struct ifreq`.
+/// The size of `struct ifreq`, in bytes.
 const REQUEST_BYTES: usize = 40;
 
-/// Makes the device `name` in this process's namespace. It goes when the file is closed, wherever
-/// it was moved meanwhile. Reads and writes do not wait.
+/// Creates the TUN device `name` in this process's network namespace, and returns it as a
+/// non-blocking file. Closing the file removes the device, even if it was moved to another
+/// namespace.
+///
+/// Fails if the name is too long or the device cannot be created.
 #[allow(
     unsafe_code,
     reason = "no safe wrapper exists for this ioctl, and without it no process holds a network \

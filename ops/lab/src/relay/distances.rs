@@ -1,45 +1,52 @@
-//! How far places are from each other: round trips, by pair.
+//! The simulated round-trip times between regions, which this module calls places.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Round trips between places. A pair that is not named is as far as the rest; a place is no way
-/// from itself.
+/// The simulated round-trip time between each pair of regions, and the pairs that are cut off from
+/// each other. A pair without its own time has a default time. Within a region the time is zero.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Distances {
     pairs: BTreeMap<(String, String), Duration>,
+    /// The round-trip time of pairs that are not in `pairs`.
     rest: Duration,
     cut: BTreeSet<(String, String)>,
 }
 
-/// Why there are no distances.
+/// An error in a list of regions and the round-trip times between them.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DistancesError {
-    /// There is not one round trip per pair.
-    #[error("{places} places make {wanted} pairs, and {given} round trips were given; write one each for {}", pairs.join(", "))]
+    /// The number of round-trip times differs from the number of pairs of regions.
+    #[error(
+        "{places} places make {wanted} pairs, and {given} round trips were given; \
+         write one each for {}",
+        pairs.join(", ")
+    )]
     Count {
-        /// How many places.
+        /// The number of regions.
         places: usize,
-        /// How many pairs they make.
+        /// The number of pairs of regions.
         wanted: usize,
-        /// How many round trips there are.
+        /// The number of round-trip times that were given.
         given: usize,
-        /// The pairs, in the order of their round trips.
+        /// The names of the pairs, in the order in which their times are expected.
         pairs: Vec<String>,
     },
-    /// A place is named twice.
+    /// A region is listed twice.
     #[error("{0:?} is named twice: every place has one name")]
     Twice(String),
 }
 
 impl Distances {
-    /// Every place is as far from every other one.
+    /// Returns distances with the same round-trip time between every two regions.
     pub fn equal(round_trip: Duration) -> Self {
         Self { rest: round_trip, ..Self::default() }
     }
 
-    /// One round trip per pair of `places`: the first with each of those after it, then the second,
-    /// and so on. Three places a, b, c have them in the order a-b, a-c, b-c.
+    /// Builds distances from one round-trip time per pair of the regions in `places`. For regions
+    /// a, b and c, the order of the times is a-b, a-c, b-c.
+    ///
+    /// Fails if a region is listed twice or the number of times is wrong.
     pub fn between(places: &[String], round_trips: &[Duration]) -> Result<Self, DistancesError> {
         let mut seen = BTreeSet::new();
         if let Some(twice) = places.iter().find(|place| !seen.insert(*place)) {
@@ -63,7 +70,7 @@ impl Distances {
         Ok(distances)
     }
 
-    /// The round trip between two places.
+    /// Returns the round-trip time between two regions, which is zero if they are the same.
     pub fn round_trip(&self, one: &str, other: &str) -> Duration {
         if one == other {
             return Duration::ZERO;
@@ -71,29 +78,29 @@ impl Distances {
         self.pairs.get(&pair(one, other)).copied().unwrap_or(self.rest)
     }
 
-    /// Changes the round trip between two places.
+    /// Sets the round-trip time between two regions.
     pub fn set(&mut self, one: &str, other: &str, round_trip: Duration) {
         self.pairs.insert(pair(one, other), round_trip);
     }
 
-    /// Lets nothing through between two places, in silence, until they are [joined](Self::join)
-    /// again. What was on its way arrives then.
+    /// Silently holds back all traffic between two regions until [`Self::join`] is called. The data
+    /// that was held back is delivered then.
     pub fn cut(&mut self, one: &str, other: &str) {
         self.cut.insert(pair(one, other));
     }
 
-    /// Lets everything through again.
+    /// Ends a cut between two regions, so that traffic flows again.
     pub fn join(&mut self, one: &str, other: &str) {
         self.cut.remove(&pair(one, other));
     }
 
-    /// Whether nothing gets through.
+    /// Returns whether the traffic between two regions is being held back.
     pub fn is_cut(&self, one: &str, other: &str) -> bool {
         self.cut.contains(&pair(one, other))
     }
 }
 
-/// Every pair of `places`, in the order of their round trips.
+/// Returns every pair of the regions in `places`, in the order a-b, a-c, b-c.
 fn pairs_of(places: &[String]) -> Vec<(&String, &String)> {
     let rest = |index: usize| places.iter().skip(index + 1);
     places
@@ -103,7 +110,7 @@ fn pairs_of(places: &[String]) -> Vec<(&String, &String)> {
         .collect()
 }
 
-/// A pair is the same whichever place is named first.
+/// Returns the map key for two regions, which is the same in either order.
 fn pair(one: &str, other: &str) -> (String, String) {
     let (low, high) = if one <= other { (one, other) } else { (other, one) };
     (low.to_owned(), high.to_owned())

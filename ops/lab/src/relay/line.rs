@@ -1,28 +1,29 @@
-//! When a piece of a stream arrives. Pure: time and randomness are arguments or seeds.
+//! Computes when each chunk of a relayed stream arrives. This module does no I/O: the time is an
+//! argument, and randomness comes from a seed.
 
 use saltern_wire::cast;
 use std::time::Duration;
 
-/// How much later than the distance says a piece may arrive, and the seed of the draw.
+/// The random extra delay that the relay adds to each chunk of data.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Jitter {
-    /// The most that is added to the way of a piece; each gets a share drawn evenly.
+    /// The maximum extra delay. Each chunk's delay is drawn uniformly between zero and this value.
     pub most: Duration,
-    /// The same seed draws the same shares.
+    /// The random seed. The same seed gives the same delays.
     pub seed: u64,
 }
 
 impl Jitter {
-    /// The same jitter with a seed that `salt` makes another one.
+    /// Returns the same jitter with a different seed, derived from `salt`.
     pub fn seeded(self, salt: u64) -> Self {
         Self { seed: self.seed ^ salt.wrapping_mul(0x9e37_79b9_7f4a_7c15), ..self }
     }
 }
 
-/// One direction of one connection.
+/// The arrival times for one direction of a relayed connection.
 ///
-/// **Invariant:** what it answers never goes back: a piece arrives with or after the one before it,
-/// however the distance changes and whatever is drawn.
+/// Arrival times never decrease. A chunk never overtakes the previous one, whatever the jitter and
+/// however the distance changes.
 #[derive(Debug)]
 pub struct Line {
     jitter: Jitter,
@@ -31,31 +32,33 @@ pub struct Line {
 }
 
 impl Line {
-    /// Nothing was sent yet.
+    /// Creates a delay line on which nothing has been sent yet.
     pub fn new(jitter: Jitter) -> Self {
         Self { jitter, drawn: jitter.seed, last: Duration::ZERO }
     }
 
-    /// When a piece that is sent at `now` over a way of `one_way` arrives; both monotonic.
+    /// Returns the monotonic time at which a chunk arrives that is sent at `now` with a delay of
+    /// `one_way`. Adds jitter, and is never earlier than the previous chunk's arrival.
     pub fn due(&mut self, now: Duration, one_way: Duration) -> Duration {
         let extra = self.draw();
         self.last = self.last.max(now + one_way + extra);
         self.last
     }
 
+    /// Draws the next extra delay, uniformly between zero and the jitter's maximum.
     fn draw(&mut self) -> Duration {
         if self.jitter.most.is_zero() {
             return Duration::ZERO;
         }
-        let most = cast::nanos(self.jitter.most);
+        let max_nanos = cast::nanos(self.jitter.most);
         self.drawn = self.drawn.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let share = u128::from(mix(self.drawn)) * u128::from(most) >> 64;
-        Duration::from_nanos(u64::try_from(share).unwrap_or(most))
+        let nanos = (u128::from(mix(self.drawn)) * u128::from(max_nanos)) >> 64;
+        Duration::from_nanos(u64::try_from(nanos).unwrap_or(max_nanos))
     }
 }
 
-/// The output function of SplitMix64 (Steele, Lea and Flood, "Fast splittable pseudorandom number
-/// generators", 2014).
+/// Scrambles `state` with the output function of SplitMix64 (Steele, Lea and Flood, "Fast
+/// splittable pseudorandom number generators", 2014).
 fn mix(state: u64) -> u64 {
     let mut mixed = state;
     mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -90,15 +93,15 @@ mod tests {
                 .collect::<Vec<_>>()
         };
 
-        let ways = run(jitter);
-        assert!(ways.iter().all(|way| (ms(50)..=ms(70)).contains(way)));
-        let shortest = ways.iter().min();
-        let longest = ways.iter().max();
+        let delays = run(jitter);
+        assert!(delays.iter().all(|delay| (ms(50)..=ms(70)).contains(delay)));
+        let shortest = delays.iter().min();
+        let longest = delays.iter().max();
         assert!(
             shortest < Some(&ms(52)) && longest > Some(&ms(68)),
             "drawn evenly: {shortest:?} to {longest:?}"
         );
-        assert_eq!(run(jitter), ways);
-        assert_ne!(run(jitter.seeded(1)), ways);
+        assert_eq!(run(jitter), delays);
+        assert_ne!(run(jitter.seeded(1)), delays);
     }
 }

@@ -1,4 +1,5 @@
-//! One relayed connection: two directions, each a reader that stamps and a writer that waits.
+//! Relays one connection. In each direction, a reader stamps every chunk with its arrival time, and
+//! a writer waits for that time before passing the chunk on.
 
 use super::line::Line;
 use super::{BYTES_ON_THE_WAY_MAX, Counters, Distances};
@@ -16,13 +17,14 @@ use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
-/// Bytes that are read at a time.
+/// The maximum number of bytes that are read from a connection at a time.
 const PIECE_BYTES_MAX: usize = 64 * 1024;
 
-/// Pieces of one direction on their way: 16,384 in 50 ms are 300,000 small messages a second.
+/// The maximum number of chunks in flight in one direction. With a delay of 50 ms, it allows about
+/// 300,000 small messages per second.
 const PIECES_ON_THE_WAY_MAX: usize = 16 * 1024;
 
-/// Where a connection goes from and to, and how far that is.
+/// The regions at the two ends of a relayed connection, with access to their current distance.
 #[derive(Debug, Clone)]
 pub struct Link {
     pub here: String,
@@ -37,12 +39,13 @@ impl Link {
         self.distances.borrow().round_trip(&self.here, &self.there) / 2
     }
 
-    /// Waits while nothing gets through. Returns at once otherwise.
+    /// Waits until the two regions are not cut off from each other.
     async fn open(&mut self) {
-        let here = self.here.clone();
-        let there = self.there.clone();
-        // The sender goes when the relay does, and this task with it.
-        let _ = self.distances.wait_for(|distances| !distances.is_cut(&here, &there)).await;
+        let from_region = self.here.clone();
+        let to_region = self.there.clone();
+        // This only fails when the relay is dropped, which ends this task too.
+        let _ =
+            self.distances.wait_for(|distances| !distances.is_cut(&from_region, &to_region)).await;
     }
 
     async fn sleep_until(&self, due: Duration) {
@@ -53,33 +56,38 @@ impl Link {
     }
 }
 
-/// A piece of a stream on its way.
+/// A chunk of a relayed stream, with the monotonic time at which it is to be delivered.
 struct Piece {
     due: Duration,
     body: Body,
 }
 
 enum Body {
+    /// Data, with the permit that counts it against the limit on bytes in flight.
     Bytes(Bytes, OwnedSemaphorePermit),
-    /// The sender says no more.
+    /// The sender closed its side of the connection in an orderly way.
     End,
-    /// The sender is gone.
+    /// The connection to the sender broke.
     Gone,
 }
 
-/// Relays one accepted connection to `listens`. The kernel has shaken hands already, here and now;
-/// over the distance that takes a round trip, so the first byte sets out after one.
+/// Relays the accepted connection `stream` to `destination` until it ends, delaying each direction
+/// with its own delay line.
+///
+/// The kernel has already completed the TCP handshake locally. Over a real distance that would take
+/// a round trip, so no data is sent until one has passed.
 pub async fn relay(
     stream: TcpStream,
-    listens: SocketAddr,
+    destination: SocketAddr,
     mut link: Link,
-    there: Line,
-    back: Line,
+    forward_line: Line,
+    backward_line: Line,
 ) {
+    // Simulate the handshake: connect after half a round trip, and start after a whole one.
     let accepted = link.clock.monotonic();
     link.open().await;
     link.sleep_until(accepted + link.one_way()).await;
-    let dialled = TcpStream::connect(listens).await;
+    let dialled = TcpStream::connect(destination).await;
     link.open().await;
     link.sleep_until(accepted + link.one_way() * 2).await;
     let Ok(other) = dialled else { return };
@@ -87,46 +95,53 @@ pub async fn relay(
         return;
     }
 
+    // Relay both directions until both have ended, or until either breaks.
     let (near_read, near_write) = stream.into_split();
     let (far_read, far_write) = other.into_split();
-    let over = CancellationToken::new();
+    let broken = CancellationToken::new();
     let both = async {
         tokio::join!(
-            carry(near_read, far_write, link.clone(), there, over.clone()),
-            carry(far_read, near_write, link.clone(), back, over.clone()),
+            carry(near_read, far_write, link.clone(), forward_line, broken.clone()),
+            carry(far_read, near_write, link.clone(), backward_line, broken.clone()),
         );
     };
 
     tokio::select! {
         () = both => {}
-        () = over.cancelled() => {}
+        () = broken.cancelled() => {}
     }
 }
 
-/// Carries one direction until its end. Cancels `over` if the connection broke rather than ended.
+/// Relays one direction of a connection until it ends. Cancels `broken` if the connection broke
+/// instead of being closed.
 async fn carry(
     from: OwnedReadHalf,
     to: OwnedWriteHalf,
     link: Link,
     line: Line,
-    over: CancellationToken,
+    broken: CancellationToken,
 ) {
-    let (pieces, queue) = mpsc::channel(PIECES_ON_THE_WAY_MAX);
-    tokio::join!(take(from, pieces, link.clone(), line), give(to, queue, link, over));
+    let (chunks, queue) = mpsc::channel(PIECES_ON_THE_WAY_MAX);
+    tokio::join!(take(from, chunks, link.clone(), line), give(to, queue, link, broken));
 }
 
-/// Reads pieces and stamps each with the time it arrives.
+/// Reads chunks from `from`, stamps each with its arrival time, and queues it in `chunks`. The last
+/// chunk marks the end of the stream or its failure.
 async fn take(
     mut from: OwnedReadHalf,
-    pieces: mpsc::Sender<Piece>,
+    chunks: mpsc::Sender<Piece>,
     mut link: Link,
     mut line: Line,
 ) {
-    let room = Arc::new(Semaphore::new(BYTES_ON_THE_WAY_MAX));
+    let capacity = Arc::new(Semaphore::new(BYTES_ON_THE_WAY_MAX));
     let mut buffer = BytesMut::new();
     loop {
-        let most = cast::saturating::<u32>(PIECE_BYTES_MAX);
-        let Ok(mut permit) = Arc::clone(&room).acquire_many_owned(most).await else { return };
+        // Reserve capacity for a full chunk first, so that the sender waits when too much is in
+        // flight.
+        let chunk_permits = cast::saturating::<u32>(PIECE_BYTES_MAX);
+        let Ok(mut permit) = Arc::clone(&capacity).acquire_many_owned(chunk_permits).await else {
+            return;
+        };
         buffer.reserve(PIECE_BYTES_MAX);
         let read = (&mut from).take(PIECE_BYTES_MAX as u64).read_buf(&mut buffer).await;
         link.open().await;
@@ -135,6 +150,7 @@ async fn take(
         let body = match read {
             Ok(0) => Body::End,
             Ok(count) => {
+                // Release the capacity that this chunk did not need.
                 drop(permit.split(PIECE_BYTES_MAX.saturating_sub(count)));
                 link.counters.bytes.fetch_add(count as u64, Ordering::Relaxed);
                 Body::Bytes(buffer.split().freeze(), permit)
@@ -142,19 +158,20 @@ async fn take(
             Err(_) => Body::Gone,
         };
 
-        let last = matches!(body, Body::End | Body::Gone);
-        if pieces.send(Piece { due, body }).await.is_err() || last {
+        let is_last = matches!(body, Body::End | Body::Gone);
+        if chunks.send(Piece { due, body }).await.is_err() || is_last {
             return;
         }
     }
 }
 
-/// Writes each piece when it is due.
+/// Writes each chunk from `queue` to `to` at its arrival time. Cancels `broken` if writing fails or
+/// the sender's connection broke.
 async fn give(
     mut to: OwnedWriteHalf,
     mut queue: mpsc::Receiver<Piece>,
     mut link: Link,
-    over: CancellationToken,
+    broken: CancellationToken,
 ) {
     while let Some(Piece { due, body }) = queue.recv().await {
         link.sleep_until(due).await;
@@ -165,7 +182,7 @@ async fn give(
             Body::Gone => Err(std::io::ErrorKind::ConnectionReset.into()),
         };
         if written.is_err() {
-            over.cancel();
+            broken.cancel();
             return;
         }
     }

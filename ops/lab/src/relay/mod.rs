@@ -1,25 +1,26 @@
-//! A relay that makes masters on one machine as far apart as regions are.
+//! A TCP relay that adds the latency of distant regions between masters on one machine.
 //!
 //! ```text
 //!   master eu ──dials──▶ relayed address of us ─▶ [ half a round trip ] ─▶ master us
 //!             ◀───────────────────────────────── [ half a round trip ] ◀─
 //!
-//!   one listener per site      who dials: the source address      how far: the pair's places in `Distances`
+//!   There is one listener per master. The source address identifies the connecting master,
+//!   and `Distances` has the round trip between the two masters' regions.
 //! ```
 //!
-//! A master's connection to another one comes from its own interface, and it tells the others the
-//! relay's address for it (`mesh_advertise`): so the relay knows both ends of every connection,
-//! needs no root and no feature of the kernel, and works wherever a TCP connection does.
+//! Each master connects to the others from its own address, and advertises the relay's address as
+//! its own (`mesh_advertise`). The relay therefore knows both ends of every connection. It needs
+//! neither root nor kernel features, and works wherever TCP does.
 //!
-//! **Invariants.** Every byte arrives in order and half a round trip after it was sent, never
-//! earlier; the machine's timers and its load add to that (about a millisecond each way when it is
-//! quiet). A connection's end arrives as late as its bytes. What is on its way is bounded
-//! ([`BYTES_ON_THE_WAY_MAX`]); beyond that the sender waits, as with a full TCP window. The relay
-//! has a thread of its own, so that a busy caller adds no latency.
+//! Every byte arrives in order, and at least half a round trip after it was sent. The machine's
+//! timers and load add to that, about a millisecond each way on a quiet machine. Closing a
+//! connection is delayed like its data. The data in flight is bounded, and beyond that bound the
+//! sender waits, as with a full TCP window. The relay has its own thread, so that a busy caller
+//! adds no latency.
 //!
-//! **It refuses** connections from an address that is no site's: without knowing who dials there is
-//! no distance. It does not limit bandwidth and loses nothing. A connection to a master that does
-//! not listen is accepted and then closed, because the kernel accepts before the relay can know.
+//! The relay closes connections from unknown addresses, because it has no distance for them. It
+//! does not limit bandwidth or lose data. A connection to a master that is not listening is
+//! accepted and then closed, because the kernel accepts it before the relay can find out.
 
 mod distances;
 mod line;
@@ -39,43 +40,44 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-/// Bytes of one direction of one connection that may be on their way: with 50 ms to go that is 320
-/// MB/s, more than these machines write. It is what a TCP window would bound over a real distance.
+/// The maximum number of bytes in flight in one direction of a relayed connection, like a TCP
+/// window. With a delay of 50 ms it allows 320 MB/s, which is more than test machines write.
 pub const BYTES_ON_THE_WAY_MAX: usize = 16 * 1024 * 1024;
 
-/// One end of the relayed connections.
+/// One master, or another endpoint, whose connections pass through the latency relay.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Site {
-    /// Where it is: a name that the distances know.
+    /// The endpoint's region, as named in [`Distances`].
     pub place: String,
-    /// The address that its own connections come from.
+    /// The source address of the endpoint's outgoing connections.
     pub source: IpAddr,
-    /// Where it listens.
+    /// The address on which the endpoint itself listens.
     pub listens: SocketAddr,
-    /// Where the relay listens for it.
+    /// The address on which the relay accepts connections for this endpoint.
     pub relayed: SocketAddr,
 }
 
-/// Why the relay does not start.
+/// An error in starting the latency relay.
 #[derive(Debug, thiserror::Error)]
 pub enum RelayError {
-    /// An address cannot be listened on.
+    /// The relay cannot listen on an address.
     #[error("the relay cannot listen on {address}: {source}")]
     Listen {
-        /// Which.
+        /// The address that could not be bound.
         address: SocketAddr,
-        /// What the system said.
+        /// The operating system's error.
         source: std::io::Error,
     },
-    /// There is no thread or no runtime for it.
+    /// The relay's thread or Tokio runtime could not be created.
     #[error("the relay cannot start: {0}")]
     Thread(std::io::Error),
-    /// Two sites dial from one address: the relay could not tell them apart.
+    /// Two endpoints have the same source address, so the relay could not tell them apart.
     #[error("two sites dial from {0}: give each an address of its own")]
     SameSource(IpAddr),
 }
 
-/// A running relay. It ends, and with it every connection through it, when it is dropped.
+/// A running TCP relay that delays the traffic between masters. Dropping it stops the relay and
+/// closes every connection through it.
 #[derive(Debug)]
 pub struct Relay {
     distances: watch::Sender<Distances>,
@@ -84,33 +86,40 @@ pub struct Relay {
     thread: Option<std::thread::JoinHandle<()>>,
 }
 
-/// What went through it.
+/// The counts of connections and bytes that the relay has handled.
 #[derive(Debug, Default)]
 struct Counters {
     connections: AtomicU64,
+    /// The number of connections that were closed because their source address was unknown.
     strangers: AtomicU64,
     bytes: AtomicU64,
 }
 
 impl Relay {
-    /// Listens for every site and starts to relay.
+    /// Listens on the relay address of every endpoint in `sites`, and starts relaying on a new
+    /// thread.
+    ///
+    /// Fails if two endpoints share a source address, an address cannot be bound, or the thread
+    /// cannot be started.
     pub fn start(
         sites: Vec<Site>,
         distances: Distances,
         jitter: Jitter,
     ) -> Result<Self, RelayError> {
-        let mut places = BTreeMap::new();
+        // The source address of a connection must identify its region.
+        let mut regions_by_source = BTreeMap::new();
         for site in &sites {
-            if places.insert(site.source, site.place.clone()).is_some() {
+            if regions_by_source.insert(site.source, site.place.clone()).is_some() {
                 return Err(RelayError::SameSource(site.source));
             }
         }
 
+        // Bind here rather than on the relay's thread, so that the caller sees any error.
         let mut listeners = Vec::new();
         for site in sites {
-            let refuse = |source| RelayError::Listen { address: site.relayed, source };
-            let listener = TcpListener::bind(site.relayed).map_err(refuse)?;
-            listener.set_nonblocking(true).map_err(refuse)?;
+            let listen_error = |source| RelayError::Listen { address: site.relayed, source };
+            let listener = TcpListener::bind(site.relayed).map_err(listen_error)?;
+            listener.set_nonblocking(true).map_err(listen_error)?;
             listeners.push((site, listener));
         }
 
@@ -118,13 +127,18 @@ impl Relay {
             .enable_all()
             .build()
             .map_err(RelayError::Thread)?;
-        let (distances, follow) = watch::channel(distances);
+        let (distances, distances_receiver) = watch::channel(distances);
         let counters = Arc::new(Counters::default());
         let stop = CancellationToken::new();
-        let shared =
-            Arc::new(Shared { places, distances: follow, jitter, counters: Arc::clone(&counters) });
-        let until = stop.clone();
-        let work = move || runtime.block_on(relay_all(listeners, shared, until));
+        let shared = Arc::new(Shared {
+            places: regions_by_source,
+            distances: distances_receiver,
+            jitter,
+            counters: Arc::clone(&counters),
+        });
+
+        let thread_stop = stop.clone();
+        let work = move || runtime.block_on(relay_all(listeners, shared, thread_stop));
         let thread = std::thread::Builder::new()
             .name("saltern-relay".into())
             .spawn(work)
@@ -132,22 +146,22 @@ impl Relay {
         Ok(Self { distances, counters, stop, thread: Some(thread) })
     }
 
-    /// Changes how far the places are from each other, for what is sent from now on.
+    /// Changes the distances between regions. The change applies to data that is sent from now on.
     pub fn change(&self, change: impl FnOnce(&mut Distances)) {
         self.distances.send_modify(change);
     }
 
-    /// Connections that were relayed so far.
+    /// Returns the number of connections that were relayed so far.
     pub fn connections(&self) -> u64 {
         self.counters.connections.load(Ordering::Relaxed)
     }
 
-    /// Connections that were refused because they came from no site.
+    /// Returns the number of connections that were closed because their source address was unknown.
     pub fn strangers(&self) -> u64 {
         self.counters.strangers.load(Ordering::Relaxed)
     }
 
-    /// Bytes that were relayed so far, both directions.
+    /// Returns the number of bytes that were relayed so far, in both directions together.
     pub fn bytes(&self) -> u64 {
         self.counters.bytes.load(Ordering::Relaxed)
     }
@@ -157,13 +171,13 @@ impl Drop for Relay {
     fn drop(&mut self) {
         self.stop.cancel();
         if let Some(thread) = self.thread.take() {
-            // A relay that panicked has nothing more to say than its panic did.
+            // Ignore a panic of the relay's thread, which has already printed its message.
             let _ = thread.join();
         }
     }
 }
 
-/// What every connection needs.
+/// The settings and counters that all of the relay's connections share.
 #[derive(Debug)]
 struct Shared {
     places: BTreeMap<IpAddr, String>,
@@ -172,7 +186,8 @@ struct Shared {
     counters: Arc<Counters>,
 }
 
-/// Accepts for every site until `stop`; then every connection ends with the runtime.
+/// Accepts and relays connections for every endpoint until `stop` is cancelled. The open
+/// connections then end when the runtime is dropped.
 async fn relay_all(
     listeners: Vec<(Site, TcpListener)>,
     shared: Arc<Shared>,
@@ -193,6 +208,7 @@ async fn relay_all(
     stop.cancelled().await;
 }
 
+/// Runs `work` until it finishes or `stop` is cancelled.
 async fn until(stop: CancellationToken, work: impl Future<Output = ()>) {
     tokio::select! {
         () = work => {}
@@ -200,6 +216,8 @@ async fn until(stop: CancellationToken, work: impl Future<Output = ()>) {
     }
 }
 
+/// Accepts connections to the endpoint `site` forever, and spawns a relay task for each one that
+/// comes from a known source address.
 async fn accept_all(
     site: Site,
     listener: tokio::net::TcpListener,
@@ -210,11 +228,12 @@ async fn accept_all(
     let mut number: u64 = 0;
     loop {
         let Ok((stream, from)) = listener.accept().await else {
-            // No file descriptors, most likely. They come back; spinning would not bring them.
+            // Most likely the process is out of file descriptors. Wait for some to be released
+            // instead of spinning.
             tokio::time::sleep(std::time::Duration::from_millis(100)).await;
             continue;
         };
-        let Some(place) = shared.places.get(&from.ip()) else {
+        let Some(source_region) = shared.places.get(&from.ip()) else {
             shared.counters.strangers.fetch_add(1, Ordering::Relaxed);
             continue;
         };
@@ -223,15 +242,15 @@ async fn accept_all(
         number += 1;
 
         let link = Link {
-            here: place.clone(),
+            here: source_region.clone(),
             there: site.place.clone(),
             distances: shared.distances.clone(),
             clock: clock.clone(),
             counters: Arc::clone(&shared.counters),
         };
 
-        // Seeds differ by direction, by connection and by site: the pieces of two of them do not
-        // wait alike.
+        // Use a different seed for each direction, connection and endpoint, so that their jitter is
+        // independent.
         let seed = |direction: u64| {
             shared.jitter.seeded(u64::from(site.relayed.port()) ^ (number << 17) ^ direction)
         };

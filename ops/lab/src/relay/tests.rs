@@ -1,4 +1,4 @@
-//! What goes through the relay, and when it arrives: over real connections on loopback.
+//! Tests the relay's data and delays over real connections on loopback.
 
 use super::*;
 use saltern_wire::io::Clock;
@@ -7,13 +7,17 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
-/// Addresses of a test of its own, so that tests of one machine do not meet.
+/// Returns a loopback address that is specific to this process and to the test number `test`, so
+/// that concurrent tests do not collide.
 fn host(test: u8, number: u8) -> IpAddr {
     let [_, _, _, low] = std::process::id().to_be_bytes();
     IpAddr::V4(Ipv4Addr::new(127, 90 + test, low, number))
 }
 
-/// A relay before two sites, the second of which listens here.
+/// Starts a relay between two endpoints in the regions `eu` and `us`.
+///
+/// Returns the relay, the listener of `us`, the relay's address for `us`, and the source address
+/// from which `eu` connects.
 async fn two_sites(
     test: u8,
     distances: Distances,
@@ -64,6 +68,7 @@ async fn a_round_trip_takes_what_it_should() {
     let echo = tokio::spawn(echo(listener));
     let clock = SystemClock::new();
 
+    // Time single bytes to the echo server and back. The first one also pays for the handshake.
     let began = clock.monotonic();
     let mut stream = dial(from, relayed).await;
     let mut times = Vec::new();
@@ -81,6 +86,8 @@ async fn a_round_trip_takes_what_it_should() {
     }
 
     assert!(times.iter().all(|time| *time >= ms(80)), "never faster than the distance: {times:?}");
+
+    // A longer distance applies at once to the open connection.
     relay.change(|distances| distances.set("eu", "us", ms(300)));
     let sent = clock.monotonic();
     stream.write_all(&[9]).await.expect("sent");
@@ -100,20 +107,20 @@ async fn a_long_stream_arrives_whole_and_in_order_whatever_the_jitter() {
     let stream = dial(from, relayed).await;
     let (mut read, mut write) = stream.into_split();
 
-    // More than may be on its way at once, so that back-pressure is part of the test.
-    let words = BYTES_ON_THE_WAY_MAX as u64 / 8 + 100_000;
+    // Send more than may be in flight at once, so that back-pressure is tested too.
+    let count = BYTES_ON_THE_WAY_MAX as u64 / 8 + 100_000;
     let writer = tokio::spawn(async move {
-        for start in (0..words).step_by(4096) {
+        for start in (0..count).step_by(4096) {
             let block: Vec<u8> =
-                (start..words.min(start + 4096)).flat_map(u64::to_be_bytes).collect();
+                (start..count.min(start + 4096)).flat_map(u64::to_be_bytes).collect();
             write.write_all(&block).await.expect("sent");
         }
         write.shutdown().await.expect("ended");
     });
 
     let mut reader = tokio::io::BufReader::with_capacity(1 << 20, &mut read);
-    for word in 0..words {
-        assert_eq!(reader.read_u64().await.expect("echoed"), word);
+    for number in 0..count {
+        assert_eq!(reader.read_u64().await.expect("echoed"), number);
     }
 
     assert_eq!(reader.read(&mut [0]).await.expect("the end arrives"), 0);
@@ -128,7 +135,7 @@ async fn a_sender_waits_when_enough_is_on_its_way() {
     let mut stream = dial(from, relayed).await;
     let (_far, _) = listener.accept().await.expect("relayed");
 
-    // The far end does not read: what the relay and the kernels hold is all that can be sent.
+    // The far end never reads, so writes must block once the relay and the kernel buffers are full.
     let block = vec![7u8; 1 << 20];
     let mut sent = 0usize;
     while let Ok(written) = tokio::time::timeout(ms(1500), stream.write(&block)).await {
@@ -151,7 +158,8 @@ async fn the_end_of_a_connection_arrives_as_late_as_its_bytes() {
     let (mut far, _) = listener.accept().await.expect("relayed");
     let clock = SystemClock::new();
 
-    // A connection sets out after its handshake; ended before that, it has its whole way before it.
+    // The connection is closed during its simulated handshake, so the close still needs the full
+    // one-way delay to arrive.
     let ended = clock.monotonic();
     drop(stream);
     let read = tokio::time::timeout(ms(10_000), far.read(&mut [0])).await.expect("heard of it");

@@ -32,7 +32,7 @@ const LATENCY_MS: (f64, f64) = (1.0, 10_000.0);
 struct Drawing<'a> {
     series: &'a Series,
     shapes: Vec<Markup>,
-    /// The top of the next row.
+    /// The vertical position of the top of the next row.
     y: f64,
 }
 

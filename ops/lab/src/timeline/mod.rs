@@ -1,85 +1,89 @@
-//! A run over time, as numbers that can be drawn: what the reports of drills and of the fault
-//! harness share. Pure.
+//! The data behind the timeline that the reports of drills and of the fault harness draw. This
+//! module does no I/O.
 
 pub mod draw;
 
 use crate::measure::Spread;
 
-/// Points of a series: as many as can be told apart on a page.
+/// The maximum number of time steps in a timeline. More could not be told apart on a page.
 const POINTS_MAX: u64 = 240;
 
-/// The shortest step, in milliseconds.
+/// The length of the shortest time step, in milliseconds. Longer steps are multiples of it.
 const STEP_MS_MIN: u64 = 250;
 
-/// What happened in one step of time.
+/// The statistics of one time step of a timeline.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Moment {
-    /// Operations that were answered.
+    /// The number of operations that succeeded.
     pub done: u64,
-    /// That were refused.
+    /// The number of operations that were refused.
     pub refused: u64,
-    /// With an unknown outcome.
+    /// The number of operations with an unknown outcome.
     pub unknown: u64,
-    /// How long answered writes took, in milliseconds.
+    /// The latencies of the successful operations in milliseconds, or `None` if there were none.
     pub took_ms: Option<Spread>,
-    /// Entries that the master farthest behind was behind, as those with a quorum saw it.
+    /// The replication lag of the slowest master in log entries, as reported by masters with a
+    /// quorum.
     pub lag: Option<u64>,
 }
 
-/// From one moment to another, with a name.
+/// A labelled interval on a timeline, such as a phase, a fault or a leader's term.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Band {
-    /// The beginning, in milliseconds.
+    /// The start time, in milliseconds since the start of the run.
     pub from_ms: u64,
-    /// The end, in milliseconds.
+    /// The end time, in milliseconds since the start of the run.
     pub to_ms: u64,
-    /// What it is.
+    /// The short label that is drawn inside the band.
     pub name: String,
-    /// In full.
+    /// The full description that is shown as a tooltip.
     pub title: String,
 }
 
-/// A run over time.
+/// The timeline of a drill or fault test, ready to be drawn.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Series {
-    /// How long it took, in milliseconds.
+    /// The duration of the run, in milliseconds.
     pub length_ms: u64,
-    /// The length of a step, in milliseconds.
+    /// The length of one time step, in milliseconds.
     pub step_ms: u64,
-    /// The steps.
+    /// The statistics of each time step.
     pub moments: Vec<Moment>,
-    /// Its phases.
+    /// The phases of the run.
     pub phases: Vec<Band>,
-    /// What was done on purpose.
+    /// The faults that were injected.
     pub faults: Vec<Band>,
-    /// Who led, and in which term.
+    /// The Raft leaders, with their terms.
     pub leaders: Vec<Band>,
-    /// Minions with a master, from each moment on.
+    /// The number of minions that have a master, as pairs of a time in milliseconds and the count
+    /// from that time on.
     pub minions: Vec<(u64, u64)>,
 }
 
-/// How an operation ended.
+/// The outcome of one client operation, as counted in a timeline.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Ended {
-    /// It was carried out, in so many milliseconds.
+    /// The operation succeeded. Holds its latency in milliseconds.
     Done(u64),
-    /// It was refused.
+    /// The operation was refused.
     Refused,
-    /// Its client got no answer.
+    /// The client got no response, so the operation may or may not have taken effect.
     Unknown,
 }
 
 impl Series {
-    /// Counts `operations`, each given with its time in milliseconds, into steps. The caller adds
-    /// the bands.
+    /// Creates a timeline of `length_ms` milliseconds and counts `operations` into its time steps.
+    /// Each operation is its time in milliseconds and its outcome.
+    ///
+    /// The caller adds the phases, faults, leaders and minion counts.
     pub fn new(length_ms: u64, operations: impl Iterator<Item = (u64, Ended)>) -> Self {
         let step_ms = length_ms.div_ceil(POINTS_MAX).div_ceil(STEP_MS_MIN).max(1) * STEP_MS_MIN;
         let moments = vec![Moment::default(); (length_ms / step_ms + 1) as usize];
         let mut took = vec![Vec::new(); moments.len()];
         let mut series = Self { length_ms, step_ms, moments, ..Self::default() };
-        for (at_ms, ended) in operations {
+        for (at_ms, outcome) in operations {
             let step = series.step_at(at_ms);
-            match ended {
+            match outcome {
                 Ended::Done(ms) => took[step].push(ms),
                 Ended::Refused => series.moments[step].refused += 1,
                 Ended::Unknown => series.moments[step].unknown += 1,
@@ -87,20 +91,22 @@ impl Series {
         }
 
         for (moment, took) in series.moments.iter_mut().zip(took) {
-            (moment.done, moment.took_ms) = (took.len() as u64, Spread::of(&took));
+            moment.done = took.len() as u64;
+            moment.took_ms = Spread::of(&took);
         }
 
         series
     }
 
-    /// The index in [`Series::moments`] of the step in which `at_ms` lies.
+    /// Returns the index in [`Series::moments`] of the time step that contains `at_ms`. A time
+    /// after the end of the run maps to the last step.
     pub fn step_at(&self, at_ms: u64) -> usize {
         (at_ms.min(self.length_ms) / self.step_ms) as usize
     }
 }
 
-/// Bands that each last until the next one begins, the last one until `length_ms`. Neighbours of
-/// one name become one.
+/// Turns named start times, in milliseconds, into consecutive bands. Each band lasts until the next
+/// one starts, and the last until `length_ms`. Neighbouring bands with the same name are merged.
 pub fn successive<'a>(
     beginnings: impl Iterator<Item = (u64, &'a str)>,
     length_ms: u64,

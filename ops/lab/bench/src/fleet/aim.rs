@@ -1,23 +1,26 @@
-//! What a fleet of full size is to reach, figure by figure: the limits that were set before
-//! anything was measured.
+//! The performance goals of the fleet benchmark. They were set before anything was measured.
 //!
-//! A figure of fewer minions than its limit is meant for is not judged: it is easily kept, and says
-//! nothing. Nothing fails for a limit that is not kept; it is said beside the figure, with the
+//! Each goal is meant for a certain number of minions. A measurement with fewer minions is not
+//! compared with the goal, because meeting it would prove nothing.
+//!
+//! A missed goal does not fail the benchmark. It is printed next to the measurement and the
 //! machine's load, and the reader decides.
 
 use crate::figure::{Aim, Figure, Side};
 
-/// One limit: the figure's name, which side of it is good, and of how many minions it is meant.
+/// A performance goal: the measurement's name, whether the limit is an upper or a lower bound, the
+/// limit, and the minimum number of minions for which the goal applies.
 struct Limit(&'static str, Side, f64, usize);
 
-/// A third of the fleet, which is what one of three masters has; a little less, because thirds come
-/// out by rendezvous.
+/// The minimum number of minions on one of three masters in a full-size fleet. This is a little
+/// less than a third, because rendezvous hashing does not divide minions exactly.
 const THIRD: usize = 1_800;
 
-/// The whole of it.
+/// The number of minions in a full-size fleet.
 const FLEET: usize = 6_000;
 
-/// Those that a peer bears on this machine.
+/// The number of minions in the small workload, which is as many as stock Salt can run on one
+/// machine.
 const SMALL: usize = 25;
 
 const LIMITS: [Limit; 20] = [
@@ -43,11 +46,12 @@ const LIMITS: [Limit; 20] = [
     Limit("returns_acked_per_s", Side::AtLeast, 1_000.0, SMALL),
 ];
 
-/// How many times as good as the peer's our figure is to be.
+/// The factor by which Saltern should outperform stock Salt, by the name of the measurement.
 const RATIOS: [(&str, f64); 3] =
     [("cli_ping_25_ms", 20.0), ("returns_acked_per_s", 100.0), ("minion_rss_mib", 6.0)];
 
-/// `figure` with its limit beside it, if there is one for so many minions.
+/// Returns `figure` with its performance goal attached, if a goal applies to its number of minions.
+/// A measurement of another product is judged by its ratio to Saltern.
 pub fn judged(figure: Figure) -> Figure {
     let aim = if figure.peer.is_some() {
         let ratio = RATIOS.iter().find(|(name, _)| *name == figure.name);
@@ -64,6 +68,7 @@ pub fn judged(figure: Figure) -> Figure {
 mod tests {
     use super::*;
 
+    /// Returns whether `figure` meets its goal, or `None` if no goal applies.
     fn kept(figure: Figure) -> Option<bool> {
         judged(figure).aim.map(|aim| aim.kept)
     }

@@ -1,12 +1,13 @@
-//! How long minions are away when their master is killed, frozen, cut off or drained, minion by
-//! minion.
+//! Measures how long each minion is without a master when its master is killed, frozen, cut off or
+//! drained.
 //!
-//! A gap is the time from the fault to the minion's working through another master, as the minion
-//! itself tells it. A drained master still serves: there a gap is the time from the end of the old
-//! subscription to the start of the new one, which is zero if the new one starts first.
+//! A minion's gap is the time from the fault until the minion reports that it works through another
+//! master. A drained master keeps serving, so there the gap runs from the end of the old
+//! subscription to the start of the new one. It is zero if the new subscription starts first.
 //!
-//! A fault comes while every minion runs a job that changes something, which ends and is returned
-//! meanwhile. A round counts only if that one and a later one came back from every minion, once.
+//! Each fault is injected while every minion runs a job that counts as making changes. That job
+//! finishes and returns during the fault. A round is valid only if every minion returns this job
+//! and a later one, and runs neither twice.
 
 use super::testbed::{MASTERS, Moved, PATIENCE, Testbed};
 use super::{Arguments, hole};
@@ -19,26 +20,28 @@ use saltern_wire::io::Clock;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// How long the fleet may take to be in order again.
+/// The longest time that the fleet may take to recover from a fault.
 const BACK: Duration = Duration::from_secs(120);
 
-/// Pause between two looks at a drain.
+/// The pause between two polls of a job's or a drain's progress.
 const LOOK: Duration = Duration::from_millis(200);
 
-/// How long the job runs in whose middle a fault comes, and the one afterwards, in seconds.
-const RUNS: f64 = 10.0;
-const RUNS_LATER: f64 = 0.1;
+/// The running time of the job during which a fault is injected, in seconds.
+const JOB_DURING_FAULT_SECONDS: f64 = 10.0;
 
-/// What happens to a master.
+/// The running time of the job that is submitted after the minions have moved, in seconds.
+const JOB_AFTER_FAULT_SECONDS: f64 = 0.1;
+
+/// The fault that is injected into a master.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fault {
-    /// kill -9
+    /// Kills the master with SIGKILL.
     Kill,
-    /// SIGSTOP
+    /// Suspends the master with SIGSTOP.
     Stop,
-    /// Its messages get lost in both directions
+    /// Drops all messages to and from the master.
     Blackhole,
-    /// It is asked to give its minions away
+    /// Drains the master, so that it hands its minions over to the other masters.
     Drain,
 }
 
@@ -53,19 +56,22 @@ impl Fault {
     }
 }
 
-/// Rounds of one fault at the master with the most minions.
+/// Injects `fault` into the master with the most minions for several rounds, and prints how long
+/// its minions took to move and how many connection attempts they needed.
+///
+/// Fails if a minion does not move in time, or if a job is lost or runs twice.
 pub async fn measure(
     arguments: &Arguments,
     testbed: &mut Testbed,
     fault: Fault,
 ) -> anyhow::Result<()> {
     let mut gaps = Vec::new();
-    let mut lasts = Vec::new();
-
-    let mut drains = Vec::new();
-    let mut orphans = 0;
-    let mut tried = 0.0_f64;
+    let mut longest_gaps = Vec::new();
+    let mut drain_times = Vec::new();
+    let mut affected_count = 0;
+    let mut attempts_per_minion = 0.0_f64;
     for round in 1..=arguments.rounds() {
+        // Balance the minions over the masters, then pick the busiest master.
         testbed.spread().await?;
         let figures = testbed.swarm.figures().await?;
         let (name, _) = figures
@@ -73,33 +79,44 @@ pub async fn measure(
             .iter()
             .max_by_key(|(_, count)| **count)
             .context("attached somewhere")?;
-        let number = testbed.number_of(name)?;
+        let victim = testbed.number_of(name)?;
         eprintln!("… {} of {name}, round {round}", fault.name());
-        let before = figures.attempts;
-        let job = submit(testbed, Some(number), RUNS).await?;
+
+        // Start a job on all minions, so that the fault interrupts work in progress.
+        let attempts_before = figures.attempts;
+        let job = submit(testbed, Some(victim), JOB_DURING_FAULT_SECONDS).await?;
         until_running(testbed, job).await?;
 
-        // Now, not before: one may have gone home meanwhile.
-        let own = testbed.minions_of(name);
-        orphans = own.len();
-        let struck_us = testbed.wall_us();
-        let drained = strike(testbed, fault, number).await?;
-        let moved = until_moved(testbed, name, &own).await?;
-        let found = gaps_of(&moved, name, &own, struck_us, fault);
-        ensure!(found.len() == own.len(), "{} of {} minions came back", found.len(), own.len());
+        // List the master's minions only now, because some may have moved back to their preferred
+        // master in the meantime. Then inject the fault and wait for them to move.
+        let affected = testbed.minions_of(name);
+        affected_count = affected.len();
+        let fault_at_us = testbed.wall_us();
+        let drain_seconds = strike(testbed, fault, victim).await?;
+        let moves = until_moved(testbed, name, &affected).await?;
+        let round_gaps = gaps_of(&moves, name, &affected, fault_at_us, fault);
+        ensure!(
+            round_gaps.len() == affected.len(),
+            "{} of {} minions came back",
+            round_gaps.len(),
+            affected.len()
+        );
 
-        lasts.push(percentile(found.clone(), 100));
-        gaps.extend(found);
-        drains.extend(drained);
+        longest_gaps.push(percentile(round_gaps.clone(), 100));
+        gaps.extend(round_gaps);
+        drain_times.extend(drain_seconds);
         let after = testbed.swarm.figures().await?;
-        tried = tried.max((after.attempts - before) as f64 / orphans.max(1) as f64);
-        let later = submit(testbed, Some(number), RUNS_LATER).await?;
+        attempts_per_minion = attempts_per_minion
+            .max((after.attempts - attempts_before) as f64 / affected_count.max(1) as f64);
+
+        // Check that no job was lost or ran twice, then undo the fault.
+        let later = submit(testbed, Some(victim), JOB_AFTER_FAULT_SECONDS).await?;
         for jid in [job, later] {
-            settled(testbed, jid, number).await?;
+            settled(testbed, jid, victim).await?;
         }
 
         ensure!(after.doubled == 0, "{} jobs began twice on a minion", after.doubled);
-        mend(testbed, fault, number).await?;
+        mend(testbed, fault, victim).await?;
     }
 
     let name = fault.name();
@@ -108,32 +125,37 @@ pub async fn measure(
             format!("gap_{name}_s_{suffix}"),
             percentile(gaps.clone(), percent),
             "s",
-            orphans,
+            affected_count,
         );
     }
 
-    // Second sessions that are dialled anew afterwards are none of these. A minion that had one
-    // needs no attempt at all.
-    arguments.put(format!("gap_{name}_attempts_per_minion"), tried, "attempts", orphans);
+    // Attempts to open new standby sessions afterwards are not counted. A minion that already had a
+    // standby session needs no attempt at all.
+    arguments.put(
+        format!("gap_{name}_attempts_per_minion"),
+        attempts_per_minion,
+        "attempts",
+        affected_count,
+    );
     if fault == Fault::Kill {
-        arguments.put("reattach_third_s", percentile(lasts, 50), "s", orphans);
+        arguments.put("reattach_third_s", percentile(longest_gaps, 50), "s", affected_count);
     }
-    if !drains.is_empty() {
-        arguments.put("drain_s", percentile(drains, 50), "s", orphans);
+    if !drain_times.is_empty() {
+        arguments.put("drain_s", percentile(drain_times, 50), "s", affected_count);
     }
 
     Ok(())
 }
 
-/// A job for all minions that counts as changing something, and runs for `seconds`, through a
-/// master other than `not`.
-async fn submit(testbed: &Testbed, not: Option<usize>, seconds: f64) -> anyhow::Result<JobId> {
-    let others: Vec<usize> = (0..MASTERS).filter(|number| Some(*number) != not).collect();
+/// Submits a job that sleeps for `seconds` on all minions, through any master except `excluded`.
+/// The job counts as making changes, so minions must not run it twice.
+async fn submit(testbed: &Testbed, excluded: Option<usize>, seconds: f64) -> anyhow::Result<JobId> {
+    let others: Vec<usize> = (0..MASTERS).filter(|number| Some(*number) != excluded).collect();
     let job = jobs::for_all("test.sleep", &[serde_json::json!(seconds)]);
     Ok(jobs::submit(&mut testbed.cluster.client_of(&others), &job).await?.jid)
 }
 
-/// Waits until every minion has begun it.
+/// Waits until every minion has started the job `jid`. Fails on a timeout.
 async fn until_running(testbed: &mut Testbed, jid: JobId) -> anyhow::Result<()> {
     let began = testbed.clock.monotonic();
     loop {
@@ -152,9 +174,10 @@ async fn until_running(testbed: &mut Testbed, jid: JobId) -> anyhow::Result<()> 
     }
 }
 
-/// Every minion returned it.
-async fn settled(testbed: &Testbed, jid: JobId, not: usize) -> anyhow::Result<()> {
-    let others: Vec<usize> = (0..MASTERS).filter(|number| *number != not).collect();
+/// Waits for the job `jid` through any master except `excluded`. Fails unless every minion returns
+/// it.
+async fn settled(testbed: &Testbed, jid: JobId, excluded: usize) -> anyhow::Result<()> {
+    let others: Vec<usize> = (0..MASTERS).filter(|number| *number != excluded).collect();
     let view = jobs::wait(&mut testbed.cluster.client_of(&others), jid, PATIENCE).await?;
     let lost: Vec<_> = view.missing.iter().take(3).collect();
     ensure!(
@@ -165,7 +188,8 @@ async fn settled(testbed: &Testbed, jid: JobId, not: usize) -> anyhow::Result<()
     Ok(())
 }
 
-/// Does it. For a drain: how many seconds it took.
+/// Injects `fault` into the master with index `number`. Returns the duration of a drain in seconds,
+/// and `None` for the other faults.
 async fn strike(testbed: &mut Testbed, fault: Fault, number: usize) -> anyhow::Result<Option<f64>> {
     match fault {
         Fault::Kill => {
@@ -185,29 +209,31 @@ async fn strike(testbed: &mut Testbed, fault: Fault, number: usize) -> anyhow::R
     Ok(None)
 }
 
-/// Asks for a change and waits until the group has followed.
+/// Requests a membership change for the master with index `number`, and polls with dry runs until
+/// the cluster has completed it. Fails on a timeout.
 async fn change(testbed: &Testbed, change: MemberChange, number: usize) -> anyhow::Result<()> {
     let master = testbed.cluster.fleet.masters[number].name.clone();
     let request =
         |dry_run| MemberRequest { change, master: master.clone(), master_list: None, dry_run };
     let mut client = testbed.client();
-    let mut answer =
+    let mut response =
         client.post::<_, MemberAnswer>("/v1/cluster/members", &request(false)).await?.value;
-    let waited = async {
-        while !answer.complete {
+    let completion = async {
+        while !response.complete {
             tokio::time::sleep(LOOK).await;
-            answer =
+            response =
                 client.post::<_, MemberAnswer>("/v1/cluster/members", &request(true)).await?.value;
         }
         anyhow::Ok(())
     };
 
-    tokio::time::timeout(PATIENCE, waited)
+    tokio::time::timeout(PATIENCE, completion)
         .await
         .with_context(|| format!("{change} {master} takes too long"))?
 }
 
-/// Everything back as it was before.
+/// Undoes `fault` at the master with index `number`, and waits until all masters and minions are
+/// back.
 async fn mend(testbed: &mut Testbed, fault: Fault, number: usize) -> anyhow::Result<()> {
     match fault {
         Fault::Kill => testbed.cluster.fleet.start_master(number)?,
@@ -224,35 +250,39 @@ async fn mend(testbed: &mut Testbed, fault: Fault, number: usize) -> anyhow::Res
     Ok(())
 }
 
-/// Waits until all of `own` work through another master than `name`, and gives what happened
-/// meanwhile.
+/// Waits until all of `minions` are attached to a master other than `old_master`, and returns the
+/// moves that were reported meanwhile. Fails on a timeout.
 async fn until_moved(
     testbed: &mut Testbed,
-    name: &str,
-    own: &[String],
+    old_master: &str,
+    minions: &[String],
 ) -> anyhow::Result<Vec<Moved>> {
-    let mut all = Vec::new();
+    let mut moves = Vec::new();
     let began = testbed.clock.monotonic();
     loop {
-        all.extend(testbed.moved());
-        let mut now: BTreeMap<&str, Option<&str>> = BTreeMap::new();
-        for moved in &all {
-            now.insert(&moved.minion, moved.master.as_deref());
+        moves.extend(testbed.moved());
+        let mut current_master: BTreeMap<&str, Option<&str>> = BTreeMap::new();
+        for moved in &moves {
+            current_master.insert(&moved.minion, moved.master.as_deref());
         }
 
-        let away = |minion: &&String| {
-            now.get(minion.as_str()).is_none_or(|master| master.is_none_or(|master| master == name))
+        // A minion has not moved yet if it has reported nothing, has no master, or is still with
+        // the old master.
+        let has_not_moved = |minion: &&String| {
+            current_master
+                .get(minion.as_str())
+                .is_none_or(|master| master.is_none_or(|master| master == old_master))
         };
-        let missing = own.iter().filter(away).count();
+        let missing = minions.iter().filter(has_not_moved).count();
         if missing == 0 {
-            return Ok(all);
+            return Ok(moves);
         }
 
         let waited = testbed.clock.monotonic().saturating_sub(began);
         ensure!(
             waited < BACK,
-            "{missing} of {} minions of {name} are away after {} s",
-            own.len(),
+            "{missing} of {} minions of {old_master} are away after {} s",
+            minions.len(),
             waited.as_secs()
         );
 
@@ -260,51 +290,67 @@ async fn until_moved(
     }
 }
 
-/// The gap of each of `own`, in seconds.
-fn gaps_of(moved: &[Moved], name: &str, own: &[String], struck_us: u64, fault: Fault) -> Vec<f64> {
-    // A drained minion that goes straight from one master to the other is never without one.
-    let mut without: BTreeMap<&str, u64> = BTreeMap::new();
-    let mut found: BTreeMap<&str, f64> = BTreeMap::new();
-    for moved in moved.iter().filter(|moved| moved.at_us >= struck_us) {
+/// Returns how long each of `minions` took to attach to a master other than `old_master`, in
+/// seconds. Omits minions that did not move.
+///
+/// A gap starts at the wall-clock time `fault_at_us`. For a drain, it starts when the minion was
+/// last left without a master.
+fn gaps_of(
+    moved: &[Moved],
+    old_master: &str,
+    minions: &[String],
+    fault_at_us: u64,
+    fault: Fault,
+) -> Vec<f64> {
+    // A drained minion that goes straight to another master is never detached, so its gap is zero.
+    let mut detached_at_us: BTreeMap<&str, u64> = BTreeMap::new();
+    let mut gaps: BTreeMap<&str, f64> = BTreeMap::new();
+    for moved in moved.iter().filter(|moved| moved.at_us >= fault_at_us) {
         let minion = moved.minion.as_str();
         match moved.master.as_deref() {
-            None => drop(without.insert(minion, moved.at_us)),
-            Some(master) if master == name => {}
+            None => drop(detached_at_us.insert(minion, moved.at_us)),
+            Some(master) if master == old_master => {}
             Some(_) => {
                 let since = match fault {
-                    Fault::Drain => without.get(minion).copied().unwrap_or(moved.at_us),
-                    Fault::Kill | Fault::Stop | Fault::Blackhole => struck_us,
+                    Fault::Drain => detached_at_us.get(minion).copied().unwrap_or(moved.at_us),
+                    Fault::Kill | Fault::Stop | Fault::Blackhole => fault_at_us,
                 };
                 let gap = moved.at_us.saturating_sub(since) as f64 / 1e6;
-                found.entry(minion).or_insert(gap);
+                gaps.entry(minion).or_insert(gap);
             }
         }
     }
 
-    own.iter().filter_map(|minion| found.get(minion.as_str()).copied()).collect()
+    minions.iter().filter_map(|minion| gaps.get(minion.as_str()).copied()).collect()
 }
 
-/// All masters die and start again at once: how long until every minion works.
+/// Kills and restarts all masters at once, and prints how long it takes until every minion is
+/// attached again.
+///
+/// Fails if a master cannot be started or the minions do not come back in time.
 pub async fn restart_all(arguments: &Arguments, testbed: &mut Testbed) -> anyhow::Result<()> {
     eprintln!("… all masters are killed and start again");
+
+    // Discard the moves from before the fault.
     testbed.moved();
     for master in &mut testbed.cluster.fleet.masters {
         master.process.take().context("it runs")?.kill();
     }
 
-    let struck_us = testbed.wall_us();
+    let killed_at_us = testbed.wall_us();
     for number in 0..MASTERS {
         testbed.cluster.fleet.start_master(number)?;
     }
 
-    // Those that have not noticed yet still say that they work.
-    let mut back: BTreeMap<String, Option<u64>> = BTreeMap::new();
+    // A minion that has not noticed the failure yet still reports that it is attached. So a minion
+    // only counts as back if it first reported that it lost its master.
+    let mut reattached_at_us: BTreeMap<String, Option<u64>> = BTreeMap::new();
     let began = testbed.clock.monotonic();
-    while back.values().flatten().count() < testbed.minions {
+    while reattached_at_us.values().flatten().count() < testbed.minions {
         for moved in testbed.moved() {
-            let at = moved.master.is_some().then_some(moved.at_us);
-            if at.is_none() || back.contains_key(&moved.minion) {
-                back.insert(moved.minion, at);
+            let attached_at_us = moved.master.is_some().then_some(moved.at_us);
+            if attached_at_us.is_none() || reattached_at_us.contains_key(&moved.minion) {
+                reattached_at_us.insert(moved.minion, attached_at_us);
             }
         }
 
@@ -312,16 +358,16 @@ pub async fn restart_all(arguments: &Arguments, testbed: &mut Testbed) -> anyhow
         ensure!(
             waited < PATIENCE,
             "{} of {} are back",
-            back.values().flatten().count(),
+            reattached_at_us.values().flatten().count(),
             testbed.minions
         );
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
 
-    let last = back.values().flatten().max().copied().unwrap_or(struck_us);
+    let last = reattached_at_us.values().flatten().max().copied().unwrap_or(killed_at_us);
     arguments.put(
         "restart_all_s",
-        last.saturating_sub(struck_us) as f64 / 1e6,
+        last.saturating_sub(killed_at_us) as f64 / 1e6,
         "s",
         testbed.minions,
     );

@@ -1,6 +1,7 @@
-//! A black-holed master, whose connections stay open: a drill holds back every message between it
-//! and the others, its minions among them. That needs no root, and it ends with the drill's lease
-//! at the latest.
+//! Black-holes a master: its connections stay open, but no message gets through.
+//!
+//! A drill on the master blocks all messages between it and the other masters and its minions. This
+//! needs no root privileges, and the cut ends at the latest when the drill's lease expires.
 
 use super::testbed::{MASTERS, Testbed};
 use anyhow::Context;
@@ -10,7 +11,9 @@ use saltern_wire::api::drill::{Direction, DrillRequest, DrillView, Fault, LEASE_
 /// The drill's id.
 const DRILL: &str = "bench";
 
-/// Cuts the master `number` off.
+/// Cuts the master with index `number` off from the other masters and from its minions.
+///
+/// Fails if the master does not accept the drill.
 pub async fn cut(testbed: &Testbed, number: usize) -> anyhow::Result<()> {
     testbed
         .cluster
@@ -32,7 +35,9 @@ pub async fn cut(testbed: &Testbed, number: usize) -> anyhow::Result<()> {
     ask(testbed, number, &DrillRequest::Inject { drill, fault, duration_ms: LEASE_MS_MAX }).await
 }
 
-/// Lets everything through again.
+/// Ends the cut of the master with index `number`.
+///
+/// Fails if the request to end the drill fails.
 pub async fn heal(testbed: &Testbed, number: usize) -> anyhow::Result<()> {
     ask(testbed, number, &DrillRequest::End { drill: DRILL.to_owned() }).await
 }

@@ -1,20 +1,23 @@
-//! `ops/bench fleet`: what three masters and thousands of minions do on this machine: real
-//! processes, real sessions, real files.
+//! `ops/bench fleet`: measures three masters with thousands of minions on this machine, using real
+//! processes, sessions and files.
 //!
 //! ```text
-//!   testbed ── three masters and a swarm         hole ── a black-holed master
-//!   work    ── pings, publishes, jobs, returns   gaps ── masters killed, frozen, cut off, drained
-//!   small   ── real minions, by command line     salt ── the same work on a peer, with --peers
-//!   aim     ── what was to be reached, said beside each figure
+//!   testbed    ── three masters and a swarm of minions
+//!   work       ── pings, publishes, jobs and returns
+//!   gaps       ── masters that are killed, frozen, cut off or drained
+//!   black_hole ── cuts a master off without closing its connections
+//!   small      ── a few real minion processes, driven through the command line
+//!   salt       ── the same small workload on stock Salt, with --peers
+//!   goals      ── the performance goals that are printed next to the measurements
 //! ```
 //!
-//! The minions are a swarm (`saltern-swarm`): the agents of production, some thousands in a few
-//! processes. Everything runs on this one machine, so the figures are a lower bound of what masters
-//! do that have a machine each.
+//! The minions are a swarm (`saltern-swarm`), which runs thousands of production agents in a few
+//! processes. Everything shares this one machine, so masters with a machine each would perform at
+//! least as well.
 //!
-//! **Invariants.** A figure is what was measured in this run, or it is not printed. Times of
-//! minions are those of the minions' own events, held against the same wall clock. Whatever was
-//! started ends with the run, and its directory goes.
+//! Only measurements from the current run are printed. The times of minions come from the minions'
+//! own events, which use the same wall clock as the benchmark. All processes and directories are
+//! removed when the run ends.
 
 mod aim;
 mod gaps;
@@ -30,34 +33,34 @@ use gaps::Fault;
 use std::path::PathBuf;
 use testbed::Testbed;
 
-/// What is measured.
+/// One of the measurements of the fleet benchmark.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum Part {
-    /// What masters hold for each idle minion
+    /// The memory that masters use for each idle minion
     Memory,
-    /// The whole fleet attaches at once
+    /// The time for the whole fleet to attach at once
     Attach,
-    /// test.ping to all, until everything is committed
+    /// The time of a test.ping to all minions, until all returns are committed
     Ping,
-    /// From a submission until the last minion runs it
+    /// The time from submitting a job until the last minion runs it
     Publish,
-    /// Jobs per second, to one minion and to all
+    /// Jobs per second, to one minion and to all minions
     Jobs,
-    /// A master is killed
+    /// Minion failover when a master is killed
     Kill,
-    /// A master is frozen (SIGSTOP)
+    /// Minion failover when a master is frozen (SIGSTOP)
     Stop,
-    /// A master's messages get lost
+    /// Minion failover when all messages to and from a master are lost
     Blackhole,
-    /// A master is drained
+    /// Minion failover when a master is drained
     Drain,
-    /// All masters are killed and start again at once
+    /// Recovery after all masters are killed and restarted at once
     Restart,
-    /// Real minions: start, memory, the command line
+    /// A few real minion processes: start-up time, memory and command-line latency
     Small,
 }
 
-/// All parts, in the order in which they are measured.
+/// All measurements of the fleet benchmark, in the order in which they are taken.
 const ALL: [Part; 11] = [
     Part::Memory,
     Part::Attach,
@@ -72,37 +75,37 @@ const ALL: [Part; 11] = [
     Part::Small,
 ];
 
-/// What the benchmark may be told.
+/// The command-line arguments of `ops/bench fleet`.
 #[derive(Debug, Clone, clap::Args)]
 pub struct Arguments {
-    /// How figures are written
+    /// Output format
     #[arg(short, long, value_enum, default_value_t = Output::Json)]
     pub output: Output,
-    /// Minions of the swarm [default: 6000, with --quick 300]
+    /// Number of simulated minions [default: 6000, with --quick 300]
     #[arg(long, value_parser = clap::value_parser!(u64).range(3..=20_000))]
     pub minions: Option<u64>,
-    /// Processes of the swarm [default: as many as the limit of open files asks for]
+    /// Number of processes that run the minions [default: as many as the open-file limit requires]
     #[arg(long)]
     pub workers: Option<usize>,
-    /// Only these parts, with commas between them
+    /// Measure only these parts, separated by commas
     #[arg(long, value_enum, value_delimiter = ',')]
     pub only: Vec<Part>,
-    /// A short form: fewer minions, fewer rounds
+    /// Use fewer minions and fewer rounds
     #[arg(long)]
     pub quick: bool,
-    /// Rounds of each fault [default: 3, with --quick 1]
+    /// Number of rounds of each fault [default: 3, with --quick 1]
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=50))]
     pub rounds: Option<u32>,
-    /// The same small work on stock Salt, installed from PyPI into a directory of its own
+    /// Also run the small workload on stock Salt, installed from PyPI into its own directory
     #[arg(long)]
     pub peers: bool,
-    /// Where the directories of masters and minions are made: the disk that is measured
+    /// Parent of the masters' and minions' data directories, which selects the disk to measure
     #[arg(long)]
     pub dir: Option<PathBuf>,
-    /// Lines for every master's configuration
+    /// Extra lines for every master's configuration
     #[arg(long, default_value = "")]
     pub extra: String,
-    /// Lines for every minion's configuration
+    /// Extra lines for every minion's configuration
     #[arg(long, default_value = "")]
     pub minion_extra: String,
 }
@@ -121,7 +124,7 @@ impl Arguments {
         self.rounds.unwrap_or(if self.quick { 1 } else { 3 })
     }
 
-    /// Rounds of the measurements without faults.
+    /// Returns the number of rounds for measurements without faults.
     fn repeats(&self) -> u32 {
         if self.quick { 10 } else { 30 }
     }
@@ -130,12 +133,17 @@ impl Arguments {
         self.dir.clone().unwrap_or_else(std::env::temp_dir)
     }
 
+    /// Prints a measurement that involved `minions` minions, with its performance goal if it has
+    /// one.
     fn put(&self, name: impl Into<String>, value: f64, unit: &'static str, minions: usize) {
         aim::judged(Figure::new(name, value, unit).with_minions(minions)).print(self.output);
     }
 }
 
-/// Measures what was asked for, writing each figure as it is known.
+/// Takes the selected measurements and prints each as soon as it is known.
+///
+/// Fails if the cluster cannot be started, or if a job is lost or the fleet does not recover in
+/// time.
 pub async fn run(arguments: &Arguments) -> anyhow::Result<()> {
     let dir = tempfile::Builder::new().prefix("saltern-bench-").tempdir_in(arguments.dir())?;
     if ALL.iter().any(|part| *part != Part::Small && arguments.wants(*part)) {
@@ -153,7 +161,7 @@ pub async fn run(arguments: &Arguments) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Everything with the swarm.
+/// Takes the selected measurements that need the large swarm of simulated minions.
 async fn large(arguments: &Arguments, testbed: &mut Testbed) -> anyhow::Result<()> {
     work::memory_of_new(arguments, testbed).await?;
     if arguments.wants(Part::Memory) {

@@ -1,4 +1,4 @@
-//! Stock Salt doing the same small work, as `ops/lab/bench/peers/salt` measures it.
+//! Runs the small workload on stock Salt, through the script `ops/lab/bench/peers/salt`.
 
 use super::small::{MINIONS, Reached, TARGETS};
 use super::{Arguments, aim};
@@ -8,7 +8,10 @@ use anyhow::{Context, bail, ensure};
 use std::path::Path;
 use std::process::Stdio;
 
-/// Writes Salt's figures, each with how many times as good ours is.
+/// Runs the small workload on stock Salt and prints each measurement, with the factor by which
+/// Saltern's result in `ours` is better.
+///
+/// Fails if the script cannot be run, prints a malformed line, or exits with an error.
 pub fn compare(arguments: &Arguments, dir: &Path, ours: &Reached) -> anyhow::Result<()> {
     eprintln!("… stock Salt: one master, {MINIONS} minions");
     let mut script = peer::script("salt");
@@ -20,17 +23,25 @@ pub fn compare(arguments: &Arguments, dir: &Path, ours: &Reached) -> anyhow::Res
             bail!("{line:?} is no figure")
         };
 
+        // The suffix of the name gives the unit.
         let units = [("_per_s", "returns/s"), ("_ms", "ms"), ("_mib", "MiB"), ("_s", "s")];
         let unit = units
             .into_iter()
             .find(|(ending, _)| name.ends_with(ending))
             .map_or("minions", |(_, unit)| unit);
+
+        // Higher is better for a rate, and lower is better for times and sizes.
         let value: f64 = value.parse()?;
-        let own =
-            ours.get(name).copied().filter(|own| *own > 0.0 && value > 0.0 && unit != "minions");
+        let our_value = ours
+            .get(name)
+            .copied()
+            .filter(|our_value| *our_value > 0.0 && value > 0.0 && unit != "minions");
         let mut figure = Figure::new(name, value, unit).with_minions(minions.parse()?);
         figure.peer = Some("salt");
-        figure.ratio = own.map(|own| if unit == "returns/s" { own / value } else { value / own });
+        figure.ratio =
+            our_value.map(
+                |our_value| if unit == "returns/s" { our_value / value } else { value / our_value },
+            );
         aim::judged(figure).print(arguments.output);
     }
 

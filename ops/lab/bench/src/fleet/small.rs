@@ -1,5 +1,6 @@
-//! Real minions, as many as a peer bears on this machine: how long one takes to start, what it
-//! holds, and what the command line takes, start of the program included.
+//! The small workload: as many real minion processes as stock Salt can run on one machine. It
+//! measures a minion's start-up time and memory, and the latency of the command line including its
+//! own start.
 
 use super::testbed::metric;
 use super::{Arguments, work};
@@ -15,87 +16,94 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-/// Minions.
+/// The number of real minion processes in the small workload.
 pub const MINIONS: usize = 25;
 
-/// To how many of them a ping goes.
+/// The numbers of minions to which a timed `test.ping` is sent.
 pub const TARGETS: [usize; 3] = [1, 10, 25];
 
-/// Times that the command line is run for each.
+/// The number of timed runs of the command line for each number of targeted minions.
 const RUNS: usize = 20;
 
-/// Jobs to all of which the rate of returns is made.
+/// The number of jobs to all minions from which the rate of returns is measured.
 const JOBS: usize = 400;
 
-/// How long everything may take.
+/// The timeout for each wait in the small workload.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// What we reached, by the names of the figures.
+/// Saltern's measured values by name, for comparison with stock Salt.
 pub type Reached = BTreeMap<String, f64>;
 
-/// The list of the first `count` minions, as a target.
+/// Returns a list target that names the first `count` minions, such as `minion-1,minion-2`.
 pub fn first(count: usize) -> String {
     (1..=count).map(|number| format!("minion-{number}")).collect::<Vec<_>>().join(",")
 }
 
-/// Measures, writes and gives the figures.
+/// Runs the small workload on a new cluster in `dir`, prints each measurement, and returns them
+/// all.
+///
+/// Fails if the cluster cannot be started, or a command or job fails or times out.
 pub async fn measure(arguments: &Arguments, dir: &Path) -> anyhow::Result<Reached> {
     std::fs::create_dir_all(dir)?;
     let clock = SystemClock::new();
     let plan = Plan { masters: 3, minions: MINIONS, dir: dir.to_path_buf(), ..Plan::default() };
-    let mut cluster = Cluster::bring_up(plan, &mut |what| eprintln!("… {what}")).await?;
-    let mut reached = Reached::new();
-    let mut put = |name: String, value: f64, unit| {
+    let mut cluster = Cluster::bring_up(plan, &mut |progress| eprintln!("… {progress}")).await?;
+    let mut results = Reached::new();
+    let mut record = |name: String, value: f64, unit| {
         arguments.put(name.clone(), value, unit, MINIONS);
-        reached.insert(name, value);
+        results.insert(name, value);
     };
-    let held = cluster
+
+    // Measure the median minion's memory.
+    let resident_sizes = cluster
         .fleet
         .minions
         .iter()
         .filter_map(|minion| resident_kib(minion.process.as_ref()?.id()));
-    put(
+    record(
         "minion_rss_mib".into(),
-        percentile(held.map(|kib| kib as f64 / 1024.0).collect(), 50),
+        percentile(resident_sizes.map(|kib| kib as f64 / 1024.0).collect(), 50),
         "MiB",
     );
 
+    // Time `saltern run` against each number of minions.
     for count in TARGETS {
         eprintln!("… saltern run to {count}");
         let server = cluster.fleet.server_list();
         let program = cluster.fleet.binaries().cli.clone();
-        let mut walls = Vec::new();
+        let mut wall_times_ms = Vec::new();
         for _ in 0..RUNS {
             let mut command = Command::new(&program);
             command.args(["run", "-L", &first(count), "test.ping"]).env("SALTERN_SERVER", &server);
-            walls.push(wall(&clock, command).await? * 1e3);
+            wall_times_ms.push(wall(&clock, command).await? * 1e3);
         }
-        put(format!("cli_ping_{count}_ms"), percentile(walls, 50), "ms");
+        record(format!("cli_ping_{count}_ms"), percentile(wall_times_ms, 50), "ms");
     }
 
+    // Measure the throughput of returns, a minion's start, and a job while a master is frozen.
     eprintln!("… returns of {MINIONS} minions");
     let took =
         work::submit_and_wait(&cluster, &clock, &jobs::for_all("test.ping", &[]), JOBS).await?;
-    put("returns_acked_per_s".into(), (JOBS * MINIONS) as f64 / took, "returns/s");
-    put("minion_start_s".into(), start(&mut cluster, &clock).await?, "s");
+    record("returns_acked_per_s".into(), (JOBS * MINIONS) as f64 / took, "returns/s");
+    record("minion_start_s".into(), start(&mut cluster, &clock).await?, "s");
     let (answering, took) = frozen(&mut cluster, &clock).await?;
-    put("frozen_answering".into(), answering as f64, "minions");
-    put("frozen_answered_s".into(), took, "s");
-    Ok(reached)
+    record("frozen_answering".into(), answering as f64, "minions");
+    record("frozen_answered_s".into(), took, "s");
+    Ok(results)
 }
 
-/// Freezes the master with the most minions and asks all minions through the others: how many
-/// answer, and after how many seconds.
+/// Freezes the master with the most minions and pings all minions through the other masters.
+/// Returns the number of minions that returned, and how many seconds the job took.
 async fn frozen(cluster: &mut Cluster, clock: &SystemClock) -> anyhow::Result<(usize, f64)> {
-    let held = |cluster: &Cluster| -> anyhow::Result<f64> {
+    let standby_sessions = |cluster: &Cluster| -> anyhow::Result<f64> {
         (0..cluster.fleet.masters.len())
             .map(|number| metric(cluster, number, "saltern_sessions_standby"))
             .sum()
     };
 
-    // As minions stand that have run for a while.
+    // Wait until every minion has a standby session, as minions do after running for a while.
     let began = clock.monotonic();
-    while held(cluster)? < MINIONS as f64 {
+    while standby_sessions(cluster)? < MINIONS as f64 {
         ensure!(
             clock.monotonic().saturating_sub(began) < PATIENCE,
             "not every minion holds a second session"
@@ -103,66 +111,74 @@ async fn frozen(cluster: &mut Cluster, clock: &SystemClock) -> anyhow::Result<(u
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
 
+    // Find the master with the most minions.
     eprintln!("… a master is frozen");
     let list = cluster.client(0).get::<MinionList>("/v1/minions", "").await?.value;
-    let mut own: BTreeMap<String, usize> = BTreeMap::new();
+    let mut minions_per_master: BTreeMap<String, usize> = BTreeMap::new();
     for master in list.minions.into_iter().filter_map(|minion| minion.master) {
-        *own.entry(master).or_default() += 1;
+        *minions_per_master.entry(master).or_default() += 1;
     }
 
-    let (name, _) =
-        own.into_iter().max_by_key(|(_, count)| *count).context("no minion says where it is")?;
+    let (name, _) = minions_per_master
+        .into_iter()
+        .max_by_key(|(_, count)| *count)
+        .context("no minion says where it is")?;
     let masters = &cluster.fleet.masters;
     let number =
         masters.iter().position(|master| master.name == name).context("it is one of ours")?;
     let others: Vec<usize> = (0..masters.len()).filter(|other| *other != number).collect();
     let process = masters[number].process.as_ref().context("it runs")?;
+
+    // Freeze that master for the duration of the job, and thaw it even if the job fails.
     process.freeze();
     let began = clock.monotonic();
-    let answered =
+    let result =
         jobs::run(&mut cluster.client_of(&others), &jobs::for_all("test.ping", &[]), PATIENCE)
             .await;
     let took = clock.monotonic().saturating_sub(began).as_secs_f64();
     process.thaw();
-    Ok((answered?.returns.len(), took))
+    Ok((result?.returns.len(), took))
 }
 
-/// Resident memory of a process in KiB, pages that it shares with others counted whole: what one
-/// minion alone on its host holds.
+/// Returns the resident memory of a process in KiB, or `None` if it has exited. Shared pages count
+/// in full, as they would for a minion that is alone on its host.
 fn resident_kib(process: u32) -> Option<u64> {
     procfs::process::Process::new(process.cast_signed()).ok()?.status().ok()?.vmrss
 }
 
-/// Runs a command to its end; how many seconds that took.
+/// Runs `command` with its output discarded and returns its wall time, in seconds.
+///
+/// Fails if the command cannot be started or exits with an error.
 pub async fn wall(clock: &SystemClock, mut command: Command) -> anyhow::Result<f64> {
     command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-    let said = format!("{command:?}");
+    let description = format!("{command:?}");
     let began = clock.monotonic();
     let status = tokio::task::spawn_blocking(move || command.status()).await??;
     let took = clock.monotonic().saturating_sub(began).as_secs_f64();
-    ensure!(status.success(), "{said}: {status}");
+    ensure!(status.success(), "{description}: {status}");
     Ok(took)
 }
 
-/// From the start of one minion's process until a master knows it as attached, its key being known;
-/// the median of a few.
+/// Returns the time in seconds from starting a minion's process until a master lists it as
+/// connected. The minion's key is already accepted. The result is the median of five restarts.
 async fn start(cluster: &mut Cluster, clock: &SystemClock) -> anyhow::Result<f64> {
     eprintln!("… starting a minion");
-    let mut walls = Vec::new();
+    let mut start_times = Vec::new();
     for _ in 0..5 {
-        let gone = |list: &MinionList| connected(list) == MINIONS - 1;
+        // Stop the minion, and wait until every master has noticed.
+        let is_disconnected = |list: &MinionList| connected(list) == MINIONS - 1;
         cluster.fleet.minions[0].process = None;
         let masters = 0..cluster.fleet.masters.len();
         for master in masters.clone() {
-            cluster.wait(master, "the minion to be gone", "/v1/minions", gone).await?;
+            cluster.wait(master, "the minion to be gone", "/v1/minions", is_disconnected).await?;
         }
 
         let began = clock.monotonic();
         cluster.fleet.start_minion(0)?;
 
-        // All masters in turn: the minion's own one knows at once, the others only with its next
-        // update of presence.
-        let back = async {
+        // Poll the masters in turn. The minion's own master lists it at once, but the others only
+        // do after the next presence update.
+        let reconnected = async {
             for master in masters.cycle() {
                 if connected(
                     &cluster.client(master).get::<MinionList>("/v1/minions", "").await?.value,
@@ -175,11 +191,11 @@ async fn start(cluster: &mut Cluster, clock: &SystemClock) -> anyhow::Result<f64
             anyhow::Ok(())
         };
 
-        tokio::time::timeout(PATIENCE, back).await??;
-        walls.push(clock.monotonic().saturating_sub(began).as_secs_f64());
+        tokio::time::timeout(PATIENCE, reconnected).await??;
+        start_times.push(clock.monotonic().saturating_sub(began).as_secs_f64());
     }
 
-    Ok(percentile(walls, 50))
+    Ok(percentile(start_times, 50))
 }
 
 fn connected(list: &MinionList) -> usize {

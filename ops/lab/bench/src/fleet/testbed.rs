@@ -1,5 +1,5 @@
-//! Three masters, a swarm, and which minion works through which master: shared by all parts of the
-//! benchmark.
+//! The cluster that all large fleet measurements share: three masters and a swarm of simulated
+//! minions. It also tracks which master each minion is attached to.
 
 use super::Arguments;
 use crate::raft::group::used_by;
@@ -17,62 +17,67 @@ use std::io::{Read, Write};
 use std::path::Path;
 use std::time::Duration;
 
-/// Masters.
+/// The number of masters in the fleet benchmark.
 pub const MASTERS: usize = 3;
 
-/// How long a fleet may take to be where it should: ten times what is promised.
+/// The longest wait for the fleet to reach an expected state. It is ten times what Saltern
+/// promises.
 pub const PATIENCE: Duration = Duration::from_secs(180);
 
-/// How many minions are started a second at first: each costs every master some entries of the log,
-/// and two handshakes.
+/// The number of new minions that are started per second. The rate is limited because each new
+/// minion costs the masters several log entries and two handshakes.
 const FIRST_PER_SECOND: usize = 100;
 
-/// Pause between two acceptances of the keys that came meanwhile.
+/// The pause between two requests to accept all pending keys.
 const ACCEPT_AGAIN: Duration = Duration::from_secs(1);
 
-/// Pause between two looks at the second sessions, and looks without a change after which those
-/// that stand are all there will be.
-const SETTLE_LOOK: Duration = Duration::from_secs(1);
-const SETTLED_LOOKS: u32 = 5;
+/// The pause between two polls while waiting for the minions' standby sessions.
+const SETTLE_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A fleet is spread when no master has more than this share of it, in percent.
+/// The number of consecutive polls without a change after which the fleet counts as settled.
+const SETTLED_POLLS: u32 = 5;
+
+/// The largest share of the minions, in percent, that one master may have in a balanced fleet.
 const SPREAD_PERCENT_MAX: usize = 42;
 
-/// What every part stands on.
+/// Three running masters with a swarm of simulated minions, on which the fleet is measured.
 pub struct Testbed {
     /// The masters.
     pub cluster: Cluster,
-    /// The minions.
+    /// The simulated minions.
     pub swarm: Swarm,
-    /// How many there are.
+    /// The number of minions in the swarm.
     pub minions: usize,
-    /// The clocks.
+    /// The clock with which measurements are timed.
     pub clock: SystemClock,
-    /// What the masters held before there was any minion, in KiB.
+    /// The total memory of the masters before any minion existed, in KiB.
     pub masters_alone_kib: u64,
-    /// The master through which each minion works, as far as events have been read.
+    /// The master to which each minion is attached, according to the swarm events read so far.
     places: BTreeMap<String, Option<String>>,
 }
 
-/// One change of place, in microseconds of the wall clock.
+/// An event in which a minion attached to a master or lost its master.
 #[derive(Debug, Clone)]
 pub struct Moved {
-    /// Which minion.
+    /// The minion's id.
     pub minion: String,
-    /// Where it works now.
+    /// The minion's new master, or `None` if the minion lost its master.
     pub master: Option<String>,
-    /// When.
+    /// The wall-clock time of the event, in microseconds since the Unix epoch.
     pub at_us: u64,
 }
 
 impl Testbed {
-    /// Brings masters and swarm up in `dir`, accepts every key, and waits until all work.
+    /// Starts the masters and the swarm in `dir`, accepts every key, and waits until all minions
+    /// are attached.
+    ///
+    /// Fails if a process cannot be started or the minions do not attach in time.
     pub async fn lay(arguments: &Arguments, dir: &Path) -> anyhow::Result<Self> {
         let minions = arguments.minions();
         let plan = Plan {
             masters: MASTERS,
             dir: dir.to_path_buf(),
-            // All come from one address, and all may come to one master.
+            // All minions connect from one address, and all may end up on one master.
             master_extra: format!(
                 "connections_per_address_max: {}\n{}",
                 minions * 4,
@@ -82,13 +87,13 @@ impl Testbed {
         };
 
         let mut cluster =
-            Cluster::bring_up_masters(plan, &mut |what| eprintln!("… {what}")).await?;
+            Cluster::bring_up_masters(plan, &mut |progress| eprintln!("… {progress}")).await?;
         cluster.wait_for_voters(MASTERS).await?;
         let masters_alone_kib = memory_kib(&cluster);
 
         let fleet = &cluster.fleet;
         let port = fleet.ports().session;
-        let wanted = SwarmPlan {
+        let swarm_plan = SwarmPlan {
             program: fleet.binaries().swarm.clone(),
             count: minions,
             workers: arguments.workers,
@@ -104,10 +109,11 @@ impl Testbed {
             per_second: FIRST_PER_SECOND,
         };
 
+        // Start the minions gradually, and keep accepting their keys until all are attached.
         eprintln!("… starting a swarm of {minions}, whose keys are accepted as they come");
-        let mut swarm = Swarm::start(&wanted)?;
+        let mut swarm = Swarm::start(&swarm_plan)?;
         let clock = SystemClock::new();
-        let patience = PATIENCE + Duration::from_secs((minions / FIRST_PER_SECOND) as u64);
+        let deadline = PATIENCE + Duration::from_secs((minions / FIRST_PER_SECOND) as u64);
         loop {
             let figures = swarm.figures().await?;
             if figures.ready == minions {
@@ -117,11 +123,11 @@ impl Testbed {
             if figures.pending > 0
                 && let Err(error) = cluster.accept_all(0).await
             {
-                // The masters may have no quorum at that moment: an operator would ask again, too.
+                // The masters may briefly have no quorum. Retry later, as an operator would.
                 eprintln!("… {error}");
             }
 
-            ensure!(clock.monotonic() < patience, "{} of {minions} minions work", figures.ready);
+            ensure!(clock.monotonic() < deadline, "{} of {minions} minions work", figures.ready);
             tokio::time::sleep(ACCEPT_AGAIN).await;
         }
 
@@ -129,7 +135,7 @@ impl Testbed {
         Ok(Self { cluster, swarm, minions, clock, masters_alone_kib, places })
     }
 
-    /// A client of all masters that run.
+    /// Returns an API client for all masters that are running.
     pub fn client(&self) -> Client {
         let running = self.cluster.fleet.masters.iter().enumerate();
         let running =
@@ -137,7 +143,8 @@ impl Testbed {
         self.cluster.client_of(&running.collect::<Vec<_>>())
     }
 
-    /// What happened since this was asked last, in the order of time.
+    /// Returns the minions' moves since the previous call, in order of time, and updates the record
+    /// of each minion's current master.
     pub fn moved(&mut self) -> Vec<Moved> {
         let mut moved: Vec<Moved> = Vec::new();
         for event in self.swarm.events() {
@@ -148,14 +155,17 @@ impl Testbed {
         moved
     }
 
-    /// The minions that work through the master `name`.
+    /// Returns the ids of the minions that are attached to the master `name`. Consumes the pending
+    /// moves.
     pub fn minions_of(&mut self, name: &str) -> Vec<String> {
         self.moved();
         let here = self.places.iter().filter(|(_, master)| master.as_deref() == Some(name));
         here.map(|(minion, _)| minion.clone()).collect()
     }
 
-    /// Waits until every minion works.
+    /// Waits until every minion is attached, and returns the swarm's statistics.
+    ///
+    /// Fails on a timeout, with `what` in the message as the thing that was awaited.
     pub async fn wait_for_all(&mut self, what: &str) -> anyhow::Result<Figures> {
         let minions = self.minions;
         Ok(self
@@ -164,26 +174,34 @@ impl Testbed {
             .await?)
     }
 
-    /// Waits until the standby sessions are up, as far as there is room for them, and no minion
-    /// changes its master any more: until for a while neither has happened.
+    /// Waits until, for several seconds, no minion has moved and no further standby session was
+    /// opened. Not every minion need have a standby session, because masters limit their number.
+    /// Gives up silently after a timeout.
+    ///
+    /// Fails if the swarm does not respond.
     pub async fn settle(&mut self) -> anyhow::Result<()> {
-        let mut most = 0;
-        let mut quiet = 0;
+        let mut most_standby = 0;
+        let mut quiet_polls = 0;
         let began = self.clock.monotonic();
-        while quiet < SETTLED_LOOKS && self.clock.monotonic().saturating_sub(began) < PATIENCE {
+        while quiet_polls < SETTLED_POLLS && self.clock.monotonic().saturating_sub(began) < PATIENCE
+        {
             let figures = self.swarm.figures().await?;
-            let is_quiet = self.moved().is_empty() && figures.standby <= most;
-            quiet = if is_quiet { quiet + 1 } else { 0 };
-            most = most.max(figures.standby);
-            tokio::time::sleep(SETTLE_LOOK).await;
+            let is_quiet = self.moved().is_empty() && figures.standby <= most_standby;
+            quiet_polls = if is_quiet { quiet_polls + 1 } else { 0 };
+            most_standby = most_standby.max(figures.standby);
+            tokio::time::sleep(SETTLE_POLL_INTERVAL).await;
         }
 
-        eprintln!("… {most} of {} minions hold a second session", self.minions);
+        eprintln!("… {most_standby} of {} minions hold a second session", self.minions);
         Ok(())
     }
 
-    /// Lets the whole fleet attach anew if one master has much more of it than the others. Masters
-    /// are weighed by rendezvous, so thirds come out.
+    /// Balances the minions over the masters and waits for the fleet to settle.
+    ///
+    /// If one master has far more minions than the others, all minions are restarted. They choose
+    /// their master by rendezvous hashing, so each master gets about a third.
+    ///
+    /// Fails if the swarm does not respond or the minions do not attach in time.
     pub async fn spread(&mut self) -> anyhow::Result<()> {
         let figures = self.swarm.figures().await?;
         let most = figures.masters.values().max().copied().unwrap_or(0);
@@ -199,37 +217,43 @@ impl Testbed {
         Ok(())
     }
 
-    /// The number of the master that leads.
+    /// Returns the index of the master that is the Raft leader.
+    ///
+    /// Fails if no master responds or there is no leader.
     pub async fn leader(&self) -> anyhow::Result<usize> {
         let status = self.client().get::<ClusterStatus>("/v1/cluster/status", "").await?;
         let name = status.value.leader.context("no master leads")?;
         self.number_of(&name)
     }
 
-    /// The number of the master `name`.
+    /// Returns the index of the master `name`.
+    ///
+    /// Fails if the cluster has no such master.
     pub fn number_of(&self, name: &str) -> anyhow::Result<usize> {
         let number = self.cluster.fleet.masters.iter().position(|master| master.name == name);
         number.with_context(|| format!("{name} is one of ours"))
     }
 
-    /// A metric of master `number` without labels.
+    /// Reads the unlabelled Prometheus metric `name` from the master with index `number`.
+    ///
+    /// Fails if the master does not respond or has no such metric.
     pub fn metric(&self, number: usize, name: &str) -> anyhow::Result<f64> {
         metric(&self.cluster, number, name)
     }
 
-    /// Microseconds of the wall clock.
+    /// Returns the wall-clock time, in microseconds since the Unix epoch.
     pub fn wall_us(&self) -> u64 {
         self.clock.wall_unix_micros()
     }
 
-    /// Processor time that the masters have used so far, in microseconds.
+    /// Returns the total CPU time that the running masters have used, in microseconds.
     pub fn processor_us(&self) -> f64 {
         let processes =
             self.cluster.fleet.masters.iter().filter_map(|master| master.process.as_ref());
         processes.filter_map(|process| used_by(process.id())).sum()
     }
 
-    /// What the masters hold now, in KiB.
+    /// Returns the total memory (proportional set size) of the running masters, in KiB.
     pub fn masters_kib(&self) -> u64 {
         memory_kib(&self.cluster)
     }
@@ -239,7 +263,10 @@ fn memory_kib(cluster: &Cluster) -> u64 {
     cluster.fleet.masters.iter().filter_map(|master| master.process.as_ref()?.memory_kib()).sum()
 }
 
-/// What the master `number` says of itself under `name`.
+/// Reads the unlabelled Prometheus metric `name` from the master with index `number`, through the
+/// master's Unix socket.
+///
+/// Fails if the master does not respond or has no such metric.
 pub fn metric(cluster: &Cluster, number: usize, name: &str) -> anyhow::Result<f64> {
     let socket = cluster.fleet.masters[number].socket();
     let mut stream = std::os::unix::net::UnixStream::connect(socket)?;
@@ -247,6 +274,7 @@ pub fn metric(cluster: &Cluster, number: usize, name: &str) -> anyhow::Result<f6
     stream.write_all(b"GET /metrics HTTP/1.1\r\nHost: master\r\nConnection: close\r\n\r\n")?;
     let mut text = String::new();
     stream.read_to_string(&mut text)?;
+
     let line =
         text.lines().find(|line| line.strip_prefix(name).is_some_and(|rest| rest.starts_with(' ')));
     let value = line

@@ -1,8 +1,8 @@
-//! What a fleet does while nothing breaks: it attaches, answers, and works.
+//! Measures a large fleet without faults: memory, attaching, pings and job throughput.
 //!
-//! Each burst is reported with its effect on the Raft group: elections, and the longest heartbeat
-//! of the last minute against three quarters of its interval; and what it cost the masters'
-//! processors, which tells more than a time where the machine is busy with other things.
+//! Each burst of load is reported with its effect on Raft: the number of elections, and the longest
+//! heartbeat of the last minute next to its limit (three quarters of its interval). The masters'
+//! CPU time is reported too, because it is more reliable than wall time on a busy machine.
 
 use super::Arguments;
 use super::testbed::{MASTERS, PATIENCE, Testbed};
@@ -19,31 +19,36 @@ use saltern_wire::target::TargetKind;
 use std::time::Duration;
 use tokio::task::JoinSet;
 
-/// Pause between two looks at a job, which is the resolution of its time. A look costs a master
-/// some hundred microseconds.
+/// The pause between two polls of a job, and so the resolution of the job's measured time. Each
+/// poll costs a master a few hundred microseconds.
 const LOOK: Duration = Duration::from_millis(10);
 
-/// How long the fleet rests before its memory is read.
+/// The time for which the fleet is left idle before its memory is read.
 const REST: Duration = Duration::from_secs(5);
 
-/// Those who submit jobs at one time.
+/// The number of clients that submit jobs concurrently.
 const SUBMITTERS: usize = 16;
 
-/// Jobs to one minion.
+/// The number of jobs in the measurement of jobs to a single minion.
 const JOBS_TO_ONE: usize = 2_000;
 
-/// Returns that jobs to all are worth.
+/// The total number of returns that the measurement of jobs to all minions aims for.
 const RETURNS: usize = 120_000;
 
-/// Jobs to all at one time: so many wait for the same minions.
+/// The maximum number of jobs to all minions in one measurement. They are open at the same time and
+/// all wait for the same minions.
 const JOBS_TO_ALL_MAX: usize = 400;
 
-/// How the group fares while something is measured.
+/// The Raft and CPU counters at the start of a burst of load, from which its cost is computed.
 struct Calm {
+    /// The index of the master that was the leader.
     leader: usize,
     term: f64,
+    /// The leader's applied log index.
     entries: f64,
+    /// The masters' total CPU time, in microseconds.
     used_us: f64,
+    /// The swarm's total CPU time, in microseconds.
     swarm_us: u64,
 }
 
@@ -56,8 +61,11 @@ impl Calm {
         Ok(Self { leader, term, entries, used_us: testbed.processor_us(), swarm_us })
     }
 
-    /// Elections since, the longest heartbeat, and what each of `count` things cost all masters'
-    /// processors together.
+    /// Prints the cost of the burst of load that began at this baseline, under names that start
+    /// with `burst`.
+    ///
+    /// The cost is the swarm's and the masters' CPU time for each of the `count` operations, the
+    /// number of log entries and elections, and the longest heartbeat.
     async fn end(
         self,
         arguments: &Arguments,
@@ -93,32 +101,40 @@ impl Calm {
     }
 }
 
-/// What masters grew by for each minion since before they knew any of them: its key, its facts,
-/// what its first coming left behind in caches, and its sessions. And what the swarm's own
-/// processes hold.
+/// Prints how much the masters' memory grew per minion since before any minion existed. That
+/// includes a minion's key, its facts, its sessions, and cache entries from its first connection.
+/// Also prints the swarm's own memory per minion.
+///
+/// Fails if the swarm does not respond.
 pub async fn memory_of_new(arguments: &Arguments, testbed: &mut Testbed) -> anyhow::Result<()> {
     testbed.settle().await?;
     tokio::time::sleep(REST).await;
 
-    let more = testbed.masters_kib().saturating_sub(testbed.masters_alone_kib);
+    let growth_kib = testbed.masters_kib().saturating_sub(testbed.masters_alone_kib);
     arguments.put(
         "kib_per_new_minion",
-        more as f64 / testbed.minions as f64,
+        growth_kib as f64 / testbed.minions as f64,
         "KiB",
         testbed.minions,
     );
 
     let figures = testbed.swarm.figures().await?;
-    let each = figures.resident_kib as f64 / testbed.minions as f64;
-    arguments.put("swarm_kib_per_minion", each, "KiB", testbed.minions);
+    let swarm_kib_each = figures.resident_kib as f64 / testbed.minions as f64;
+    arguments.put("swarm_kib_per_minion", swarm_kib_each, "KiB", testbed.minions);
     Ok(())
 }
 
-/// What masters hold for each minion that is attached and idle, its second session included: all
-/// three masters together, with the fleet and without it. They start anew in between, and know the
-/// fleet either way.
+/// Prints the memory that all three masters together use for each idle, attached minion, including
+/// its standby session.
+///
+/// The masters are restarted and measured first without and then with the minions attached. They
+/// know the minions' keys in both cases.
+///
+/// Fails if the masters or minions do not come back in time.
 pub async fn memory(arguments: &Arguments, testbed: &mut Testbed) -> anyhow::Result<()> {
     eprintln!("… what masters hold for an idle minion");
+
+    // Restart the masters without minions, so that no memory is left over from earlier sessions.
     testbed.swarm.order("stop all").await?;
     for master in &mut testbed.cluster.fleet.masters {
         master.process.take().context("it runs")?.kill();
@@ -130,37 +146,50 @@ pub async fn memory(arguments: &Arguments, testbed: &mut Testbed) -> anyhow::Res
 
     testbed.cluster.wait_for_voters(MASTERS).await?;
     tokio::time::sleep(REST).await;
-    let without = testbed.masters_kib();
+    let without_minions_kib = testbed.masters_kib();
+
+    // Attach the minions and measure again.
     testbed.swarm.order("start").await?;
     testbed.wait_for_all("all minions to be attached").await?;
     testbed.settle().await?;
     tokio::time::sleep(REST).await;
-    let more = testbed.masters_kib().saturating_sub(without);
-    arguments.put("kib_per_minion", more as f64 / testbed.minions as f64, "KiB", testbed.minions);
+    let growth_kib = testbed.masters_kib().saturating_sub(without_minions_kib);
+    arguments.put(
+        "kib_per_minion",
+        growth_kib as f64 / testbed.minions as f64,
+        "KiB",
+        testbed.minions,
+    );
     testbed.moved();
     Ok(())
 }
 
-/// The whole fleet comes at once to three masters that know it.
+/// Starts all minions at once and prints how long they take to attach to masters that have already
+/// accepted their keys.
+///
+/// Fails if the minions do not attach in time.
 pub async fn attach(arguments: &Arguments, testbed: &mut Testbed) -> anyhow::Result<()> {
     eprintln!("… {} minions attach at once", testbed.minions);
     testbed.swarm.order("stop all").await?;
     testbed.moved();
-    let calm = Calm::begin(testbed).await?;
+
+    let baseline = Calm::begin(testbed).await?;
     let before = testbed.swarm.figures().await?;
     let began_us = testbed.wall_us();
     testbed.swarm.order("start").await?;
     let figures = testbed.wait_for_all("all minions to be attached").await?;
+
     let took =
         last_us(testbed).context("no minion attached")?.saturating_sub(began_us) as f64 / 1e6;
     arguments.put("attach_per_s", testbed.minions as f64 / took, "minions/s", testbed.minions);
     arguments.put("attach_all_s", took, "s", testbed.minions);
     let failed = figures.dials_failed.saturating_sub(before.dials_failed);
     arguments.put("attach_dials_failed", failed as f64, "dials", testbed.minions);
-    calm.end(arguments, testbed, "attach", testbed.minions).await
+    baseline.end(arguments, testbed, "attach", testbed.minions).await
 }
 
-/// When the last minion began to work, among those that moved since the last look.
+/// Consumes the pending moves and returns the wall-clock time of the last attach among them, in
+/// microseconds. Returns `None` if no minion attached.
 fn last_us(testbed: &mut Testbed) -> Option<u64> {
     testbed
         .moved()
@@ -170,38 +199,40 @@ fn last_us(testbed: &mut Testbed) -> Option<u64> {
         .max()
 }
 
-/// `test.ping` to all: from the submission until every return is committed.
+/// Prints the time from submitting a `test.ping` to all minions until every return is committed.
+///
+/// Fails if a minion does not return in time.
 pub async fn ping(arguments: &Arguments, testbed: &mut Testbed) -> anyhow::Result<()> {
     eprintln!("… test.ping to {} minions", testbed.minions);
     testbed.settle().await?;
-    let calm = Calm::begin(testbed).await?;
+    let baseline = Calm::begin(testbed).await?;
 
     let mut client = testbed.client();
-    let mut walls = Vec::new();
+    let mut wall_times = Vec::new();
     for _ in 0..arguments.repeats() {
         let began = testbed.clock.monotonic();
         let jid = jobs::submit(&mut client, &jobs::for_all("test.ping", &[])).await?.jid;
         until_done(&mut client, jid).await?;
-        walls.push(testbed.clock.monotonic().saturating_sub(began).as_secs_f64());
+        wall_times.push(testbed.clock.monotonic().saturating_sub(began).as_secs_f64());
     }
 
-    tell_each(&walls);
-    arguments.put("ping_fleet_s_p50", percentile(walls.clone(), 50), "s", testbed.minions);
-    arguments.put("ping_fleet_s_p99", percentile(walls, 99), "s", testbed.minions);
-    calm.end(arguments, testbed, "ping", testbed.minions * arguments.repeats() as usize).await
+    tell_each(&wall_times);
+    arguments.put("ping_fleet_s_p50", percentile(wall_times.clone(), 50), "s", testbed.minions);
+    arguments.put("ping_fleet_s_p99", percentile(wall_times, 99), "s", testbed.minions);
+    baseline.end(arguments, testbed, "ping", testbed.minions * arguments.repeats() as usize).await
 }
 
-/// Every round in its order: a long one among short ones has another cause than a run that slows
-/// down.
-fn tell_each(walls: &[f64]) {
-    let each: Vec<_> = walls.iter().map(|wall| format!("{wall:.2}")).collect();
+/// Prints the time of every round in order, to stderr. The order shows whether one round was an
+/// outlier or the rounds slowed down steadily.
+fn tell_each(wall_times: &[f64]) {
+    let each: Vec<_> = wall_times.iter().map(|wall| format!("{wall:.2}")).collect();
     eprintln!("… seconds, one round after the other: {}", each.join(" "));
 }
 
-/// Waits until no minion owes an answer to `jid`. If one did not return, the error names the first,
-/// and why.
+/// Waits until the job `jid`, which must be the newest job, is done. Fails on a timeout, or if a
+/// minion did not return. The error then names the first such minion and the reason.
 async fn until_done(client: &mut Client, jid: JobId) -> anyhow::Result<()> {
-    let look = async {
+    let poll = async {
         loop {
             let page = client.get::<JobPage>("/v1/jobs", "limit=1").await?.value;
             let job = page.jobs.into_iter().find(|job| job.jid == jid);
@@ -212,7 +243,7 @@ async fn until_done(client: &mut Client, jid: JobId) -> anyhow::Result<()> {
         }
     };
 
-    let job = tokio::time::timeout(PATIENCE, look)
+    let job = tokio::time::timeout(PATIENCE, poll)
         .await
         .with_context(|| format!("{jid} is not done"))??;
     if job.returned != job.targeted {
@@ -228,17 +259,21 @@ async fn until_done(client: &mut Client, jid: JobId) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// From the submission of a job for all until the last minion runs it.
+/// Prints the time from submitting a job to all minions until the last minion runs it.
+///
+/// Fails if a minion does not run the job exactly once, or does not return in time.
 pub async fn publish(arguments: &Arguments, testbed: &mut Testbed) -> anyhow::Result<()> {
     eprintln!("… publishing to {} minions", testbed.minions);
     let mut client = testbed.client();
-    let mut walls = Vec::new();
+    let mut wall_times = Vec::new();
     for round in 0..arguments.repeats() {
         let name = format!("publish-{round}");
         let job = jobs::for_all("test.echo", &[serde_json::json!(format!("mark:{name}"))]);
         let began_us = testbed.wall_us();
         let jid = jobs::submit(&mut client, &job).await?.jid;
         until_done(&mut client, jid).await?;
+
+        // The swarm records how often, and when last, its minions echoed this round's marker.
         let mark = testbed.swarm.order(&format!("mark {name}")).await?.mark.unwrap_or_default();
         ensure!(
             mark.count == testbed.minions as u64,
@@ -246,34 +281,39 @@ pub async fn publish(arguments: &Arguments, testbed: &mut Testbed) -> anyhow::Re
             mark.count,
             testbed.minions
         );
-        walls.push(mark.last_us.saturating_sub(began_us) as f64 / 1e6);
+        wall_times.push(mark.last_us.saturating_sub(began_us) as f64 / 1e6);
     }
 
-    tell_each(&walls);
-    arguments.put("publish_fleet_s_p50", percentile(walls.clone(), 50), "s", testbed.minions);
-    arguments.put("publish_fleet_s_p99", percentile(walls.clone(), 99), "s", testbed.minions);
-    arguments.put("publish_fleet_s_max", percentile(walls, 100), "s", testbed.minions);
+    tell_each(&wall_times);
+    arguments.put("publish_fleet_s_p50", percentile(wall_times.clone(), 50), "s", testbed.minions);
+    arguments.put("publish_fleet_s_p99", percentile(wall_times.clone(), 99), "s", testbed.minions);
+    arguments.put("publish_fleet_s_max", percentile(wall_times, 100), "s", testbed.minions);
     Ok(())
 }
 
-/// Jobs to one minion, one after the other by several submitters, each until its return is
-/// committed.
+/// Prints how many jobs per second the cluster completes when several clients submit them to a
+/// single minion.
+///
+/// Fails if a job cannot be submitted or does not return in time.
 pub async fn jobs_to_one(arguments: &Arguments, testbed: &mut Testbed) -> anyhow::Result<()> {
     eprintln!("… jobs to one minion");
     let count = if arguments.quick { JOBS_TO_ONE / 10 } else { JOBS_TO_ONE };
     let job = jobs::job(TargetKind::List, "web-1", "test.ping", &[]);
-    let calm = Calm::begin(testbed).await?;
+    let baseline = Calm::begin(testbed).await?;
     let took = submit_and_wait(&testbed.cluster, &testbed.clock, &job, count).await?;
     arguments.put("jobs_per_s_one", count as f64 / took, "jobs/s", testbed.minions);
-    calm.end(arguments, testbed, "jobs_to_one", count).await
+    baseline.end(arguments, testbed, "jobs_to_one", count).await
 }
 
-/// Jobs to all, many at one time: how many a second, and how many returns are committed a second.
+/// Submits many concurrent jobs to all minions, and prints the jobs and the committed returns per
+/// second.
+///
+/// Fails if a job cannot be submitted or a minion does not return in time.
 pub async fn jobs_to_all(arguments: &Arguments, testbed: &mut Testbed) -> anyhow::Result<()> {
     let returns = if arguments.quick { RETURNS / 10 } else { RETURNS };
     let count = (returns / testbed.minions).clamp(2, JOBS_TO_ALL_MAX);
     eprintln!("… {count} jobs to all");
-    let calm = Calm::begin(testbed).await?;
+    let baseline = Calm::begin(testbed).await?;
     let took =
         submit_and_wait(&testbed.cluster, &testbed.clock, &jobs::for_all("test.ping", &[]), count)
             .await?;
@@ -285,24 +325,29 @@ pub async fn jobs_to_all(arguments: &Arguments, testbed: &mut Testbed) -> anyhow
         "returns/s",
         testbed.minions,
     );
-    calm.end(arguments, testbed, "jobs_to_all", count * testbed.minions).await
+    baseline.end(arguments, testbed, "jobs_to_all", count * testbed.minions).await
 }
 
-/// Submits `count` times and waits until all is committed; how many seconds that took.
+/// Submits `job` `count` times from concurrent clients, waits until no job is open, and returns the
+/// elapsed time in seconds.
+///
+/// Fails if a submission fails, if jobs stay open too long, or if one of the last 100 jobs lacks a
+/// return.
 pub async fn submit_and_wait(
     cluster: &Cluster,
     clock: &SystemClock,
     job: &Submit,
     count: usize,
 ) -> anyhow::Result<f64> {
+    // Divide the jobs evenly among the clients, and the clients among the masters.
     let began = clock.monotonic();
     let mut submitters = JoinSet::new();
     for number in 0..SUBMITTERS {
         let mut client = cluster.client(number % MASTERS);
         let job = job.clone();
-        let own = (count + SUBMITTERS - 1 - number) / SUBMITTERS;
+        let share = (count + SUBMITTERS - 1 - number) / SUBMITTERS;
         submitters.spawn(async move {
-            for _ in 0..own {
+            for _ in 0..share {
                 jobs::submit(&mut client, &job).await?;
             }
             anyhow::Ok(())
@@ -313,8 +358,9 @@ pub async fn submit_and_wait(
         submitted??;
     }
 
+    // Wait until no job is open any more.
     let mut client = cluster.client(0);
-    let settled = async {
+    let all_done = async {
         while !client.get::<JobPage>("/v1/jobs", "limit=1&active=true").await?.value.jobs.is_empty()
         {
             tokio::time::sleep(LOOK).await;
@@ -322,9 +368,10 @@ pub async fn submit_and_wait(
         anyhow::Ok(())
     };
 
-    tokio::time::timeout(PATIENCE, settled).await.context("jobs stay open")??;
+    tokio::time::timeout(PATIENCE, all_done).await.context("jobs stay open")??;
     let took = clock.monotonic().saturating_sub(began).as_secs_f64();
 
+    // Check, outside the measured time, that the latest jobs have all their returns.
     let page = client.get::<JobPage>("/v1/jobs", &format!("limit={}", count.min(100))).await?.value;
     for job in page.jobs {
         ensure!(

@@ -1,10 +1,10 @@
-//! `ops/bench links`: one minion behind a long, lossy or slow link. It needs root, for network
-//! namespaces.
+//! `ops/bench links`: measures downloads to one minion behind a long, lossy or slow link. It needs
+//! root, for network namespaces.
 //!
-//! **Invariants.** CUBIC is the default of every route, as on Debian, so Saltern has to select BBR
-//! itself. A download is timed from the submission of its job to the return, on a new session and
-//! with an empty cache, and counts only if the minion then has the right content. Plain TCP with
-//! BBR crosses the same link in the same run, as the anchor.
+//! Every route defaults to CUBIC, as on Debian, so Saltern has to select BBR itself. A download is
+//! timed from the submission of its job to the return, on a new session and with an empty cache. It
+//! only counts if the minion then has the right content. As a baseline, plain TCP with BBR crosses
+//! the same link in the same run.
 
 pub mod testbed;
 
@@ -18,13 +18,14 @@ use std::num::NonZeroU64;
 use std::time::Duration;
 use testbed::{SLOW_LINK, Testbed};
 
-/// The size of the file on the long link.
+/// The size of the file that is downloaded over the long link, in bytes.
 const LONG_FILE_BYTES: usize = 10_000_000;
 
-/// The size of the file on the slow link: a little over a minute.
+/// The size of the file that is downloaded over the slow link, in bytes. It takes a little over a
+/// minute.
 const SLOW_FILE_BYTES: usize = 1_000_000;
 
-/// A geostationary satellite. Its queue holds one round trip's worth of bytes.
+/// A link through a geostationary satellite. Its queue holds one round trip's worth of bytes.
 const LONG_LINK: AccessLink = AccessLink {
     bits_per_second: NonZeroU64::new(20_000_000).unwrap(),
     queue_bytes: 1_500_000,
@@ -35,13 +36,13 @@ const LONG_LINK: AccessLink = AccessLink {
 /// The arguments of `ops/bench links`.
 #[derive(Debug, Clone, clap::Args)]
 pub struct Arguments {
-    /// Measure only these
+    /// Measure only these cases, separated by commas
     #[arg(long, value_enum, value_delimiter = ',')]
     only: Vec<Case>,
-    /// One round instead of three
+    /// Run one round instead of three
     #[arg(long)]
     quick: bool,
-    /// How figures are written
+    /// Output format
     #[arg(short, long, value_enum, default_value_t = Output::Table)]
     output: Output,
 }
@@ -50,13 +51,15 @@ pub struct Arguments {
 enum Case {
     /// 10 MB at 20 Mbit/s, 600 ms and 1 % loss
     Loss1,
-    /// The same at 5 % loss
+    /// 10 MB at 20 Mbit/s, 600 ms and 5 % loss
     Loss5,
     /// 1 MB at 128 kbit/s and 600 ms
     Slow,
 }
 
-/// Runs the benchmark in namespaces of its own.
+/// Runs the link benchmark. The program first re-executes itself in new Linux namespaces.
+///
+/// Fails if the namespaces cannot be created, which needs root, or if a download fails.
 pub async fn run(arguments: &Arguments) -> anyhow::Result<()> {
     if let Some(status) = inside::enter()? {
         ensure!(status.success(), "the benchmark failed in its namespaces: {status}");
@@ -79,8 +82,8 @@ pub async fn run(arguments: &Arguments) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Prints the median times of a download and of plain TCP, and the sessions that were lost in all
-/// rounds.
+/// Prints the median times of a download and of plain TCP over the long link, and the number of
+/// sessions that the minion lost in all rounds. `seconds_max` is the goal for the download.
 async fn measure_long_link(
     testbed: &mut Testbed,
     arguments: &Arguments,
@@ -94,11 +97,11 @@ async fn measure_long_link(
         testbed.connect_through(AccessLink { loss_percent, ..LONG_LINK }).await?;
         let download = testbed.download(LONG_FILE_BYTES).await?.as_secs_f64();
         lost += testbed.lost_sessions().len();
-        let anchor = testbed.plain_tcp(LONG_FILE_BYTES).await?.as_secs_f64();
+        let baseline = testbed.plain_tcp(LONG_FILE_BYTES).await?.as_secs_f64();
 
-        eprintln!("… {loss_percent} % loss: {download:.1} s, plain TCP {anchor:.1} s");
+        eprintln!("… {loss_percent} % loss: {download:.1} s, plain TCP {baseline:.1} s");
         ours.push(download);
-        plain.push(anchor);
+        plain.push(baseline);
     }
 
     let name = format!("download_10mb_loss_{loss_percent}_s");
@@ -125,6 +128,7 @@ async fn measure_slow_link(testbed: &mut Testbed, arguments: &Arguments) -> anyh
     Ok(())
 }
 
+/// Returns `figure` with the goal that its value is no more than `at_most`.
 fn with_aim(figure: Figure, at_most: f64) -> Figure {
     Figure { aim: Some(Aim::new(Side::AtMost, at_most, figure.value)), ..figure }
 }

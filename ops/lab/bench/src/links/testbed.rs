@@ -1,5 +1,5 @@
-//! Masters, and one minion behind an access link, each in a network namespace: for the benchmark
-//! and for tests.
+//! A cluster with one minion behind a simulated access link, for the link benchmark and for tests.
+//! Each master and the minion have their own network namespace.
 //!
 //! The process must be in a mount and a network namespace of its own ([`saltern_lab::inside`]). The
 //! masters reach each other without delay, and every route defaults to CUBIC.
@@ -35,23 +35,26 @@ pub const SLOW_LINK: AccessLink = AccessLink {
     loss_percent: 0,
 };
 
-/// The longest time that a job or the minion's sessions are waited for.
+/// The longest wait for a job or for the minion's sessions.
 const PATIENCE: Duration = Duration::from_secs(600);
 
 /// The pause between two checks of a condition.
 const POLL: Duration = Duration::from_millis(100);
 
-/// A running cluster and its network.
+/// A running cluster with one minion behind a simulated link, and the cluster's virtual network.
 pub struct Testbed {
-    /// The processes. Declared first, so that they end before their network and directory go.
+    /// The cluster's processes. This field is declared first, so that they are killed before their
+    /// network and directory are removed.
     pub cluster: Cluster,
     net: Net,
     directory: TempDir,
 }
 
 impl Testbed {
-    /// Starts `masters` masters and the minion, on a fast link, with extra lines for their
-    /// configuration files.
+    /// Starts `masters` masters and one minion on a fast link. `master_extra` and `minion_extra`
+    /// are extra lines for their configuration files.
+    ///
+    /// Fails if the network cannot be created or the cluster does not start.
     pub async fn start(
         masters: usize,
         master_extra: &str,
@@ -61,10 +64,11 @@ impl Testbed {
         let net = Net::lay(masters, 1, Wires::Switch(Weather::CLEAR), 1)?;
         net.set_default_congestion("cubic")?;
 
-        let found = Binaries::find()?;
-        let starters = directory.path().join("bin");
-        let master = starter(&starters, &found.master)?;
-        let minion = starter(&starters, &found.minion)?;
+        // Start the programs through scripts that enter each process's network namespace.
+        let binaries = Binaries::find()?;
+        let scripts_dir = directory.path().join("bin");
+        let master = starter(&scripts_dir, &binaries.master)?;
+        let minion = starter(&scripts_dir, &binaries.minion)?;
 
         let plan = Plan {
             masters,
@@ -75,7 +79,7 @@ impl Testbed {
                 "heartbeat_ms: 200\nelection_ms_min: 2000\nelection_ms_max: 3000\n{master_extra}"
             ),
             minion_extra: format!("standby_delay_ms_max: 1000\n{minion_extra}"),
-            programs: Some(Binaries { master, minion, ..found }),
+            programs: Some(Binaries { master, minion, ..binaries }),
             addresses: net.masters(),
             ..Plan::default()
         };
@@ -84,11 +88,13 @@ impl Testbed {
         Ok(Self { cluster, net, directory })
     }
 
-    /// Puts the minion behind `link` and restarts it, so that its connections know nothing of the
-    /// former link.
+    /// Puts the minion behind `link` and restarts it, so that no TCP state remains from the
+    /// previous link.
     ///
     /// Returns when the minion has its session, its subscription and, if there are several masters,
     /// its standby session.
+    ///
+    /// Fails if the link cannot be changed or the minion does not connect in time.
     pub async fn connect_through(&mut self, link: AccessLink) -> anyhow::Result<()> {
         self.cluster.fleet.minions[0].process = None;
         let host = self.net.minion(0).context("the network has no minion")?;
@@ -110,8 +116,10 @@ impl Testbed {
         self.run_job(jobs::for_all("test.ping", &[])).await.map(drop)
     }
 
-    /// Pushes a new file of random bytes, and returns how long the job takes that copies it to the
-    /// minion.
+    /// Pushes a new file of `bytes` random bytes, and returns the duration of the job that copies
+    /// it to the minion.
+    ///
+    /// Fails if the push or the job fails, or if the copy differs from the file.
     pub async fn download(&self, bytes: usize) -> anyhow::Result<Duration> {
         let tree = self.directory.path().join("salt");
         let mut content = vec![0; bytes];
@@ -134,7 +142,10 @@ impl Testbed {
         Ok(took)
     }
 
-    /// Returns how long `bytes` take to reach the minion's host over a new TCP connection with BBR.
+    /// Returns how long `bytes` bytes take to reach the minion's host over a new TCP connection
+    /// with BBR.
+    ///
+    /// Fails if BBR is not available or not all bytes arrive.
     pub async fn plain_tcp(&self, bytes: usize) -> anyhow::Result<Duration> {
         let listener = TcpListener::bind((self.net.own_address(), 0)).await?;
         let address = listener.local_addr()?;
@@ -164,6 +175,8 @@ impl Testbed {
     }
 
     /// Runs `job` and returns the minion's return value.
+    ///
+    /// Fails if the job does not finish in time or the minion does not return.
     pub async fn run_job(&self, job: Submit) -> anyhow::Result<Value> {
         let mut client = self.cluster.client(0);
         let jid = jobs::submit(&mut client, &job).await?.jid;
@@ -191,7 +204,9 @@ impl Testbed {
     }
 
     /// Returns the congestion control algorithm (BBR, CUBIC or Reno) of each TCP connection on the
-    /// host of `member`.
+    /// host of `member`, which is a master's or minion's name.
+    ///
+    /// Fails if `ss` cannot be run on that host.
     pub fn congestion_algorithms(&self, member: &str) -> anyhow::Result<Vec<String>> {
         let is_algorithm = |word: &&str| ["bbr", "cubic", "reno"].contains(word);
         let sockets =
@@ -200,6 +215,8 @@ impl Testbed {
     }
 
     /// Runs `saltern` against the first master, and returns its standard output.
+    ///
+    /// Fails if the command cannot be started or exits with an error.
     pub fn saltern(&self, arguments: &[&str]) -> anyhow::Result<String> {
         let fleet = &self.cluster.fleet;
         let server = format!("unix://{}", fleet.masters[0].socket().display());

@@ -1,8 +1,9 @@
-//! The same writes on etcd, where it is installed: three members beside each other on this machine,
-//! with real syncs.
+//! Runs the benchmark's writes on etcd, if it is installed: three members on this machine, with
+//! real disk syncs.
 //!
-//! Two clients are tried, so that no client is what is measured: `etcdctl check perf`, etcd's own,
-//! and one here that speaks to the leader's HTTP gateway over connections that stay open.
+//! Two clients are used, so that the result does not depend on one client's limits. One is etcd's
+//! own `etcdctl check perf`. The other, in this module, uses persistent connections to the leader's
+//! HTTP gateway.
 
 use super::writers::{Writer, rate};
 use crate::peer::Peer;
@@ -15,32 +16,36 @@ use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 
-/// Its name in figures.
+/// The product name that is printed with measurements of etcd.
 pub const NAME: &str = "etcd";
 
-/// Its name in figures that its own load generator told.
+/// The product name that is printed with the result of etcd's own load generator.
 pub const CHECKED_NAME: &str = "etcdctl check perf";
 
-/// How long they may take to elect a leader.
+/// The longest wait for etcd's members to elect a leader.
 const LEADER_PATIENCE: Duration = Duration::from_secs(60);
 
-/// How long `etcdctl check perf` may take: it writes for a minute.
+/// The timeout for `etcdctl check perf`, which writes for a minute.
 const CHECK_PATIENCE: Duration = Duration::from_secs(150);
 
-/// 192 bytes in base64 are 256 letters of a key's value.
+/// The size of each value that is written, in bytes before base64 encoding.
 const VALUE_BYTES: usize = 256;
 
-/// Pause between two looks.
+/// The pause between two polls for etcd's leader.
 const POLL: Duration = Duration::from_millis(100);
 
-/// Three members.
+/// A running etcd cluster of three members.
 pub struct Etcd {
     peer: Peer,
+    /// The client port of etcd's leader.
     leader: u16,
 }
 
 impl Etcd {
-    /// Starts the members in `dir` and waits for a leader; `None` if etcd is not installed.
+    /// Starts an etcd cluster in `dir` and waits for a leader. Returns `None` if etcd is not
+    /// installed.
+    ///
+    /// Fails if the start script cannot be run or no leader is elected in time.
     pub async fn start(dir: &Path) -> anyhow::Result<Option<Self>> {
         let Some(peer) = Peer::start(NAME, dir)? else { return Ok(None) };
         let mut etcd = Self { peer, leader: 0 };
@@ -50,6 +55,7 @@ impl Etcd {
         Ok(Some(etcd))
     }
 
+    /// Polls the members until one reports that it is the leader, and returns its client port.
     async fn find_leader(&self) -> u16 {
         loop {
             for port in &self.peer.ports {
@@ -64,25 +70,31 @@ impl Etcd {
         }
     }
 
-    /// Writes per second by `writers` through the leader's gateway.
+    /// Writes through the leader's HTTP gateway with `writers` concurrent writers for `duration`,
+    /// and returns the writes per second.
+    ///
+    /// Fails if a connection or a write fails.
     pub async fn through_gateway(
         &self,
         writers: u32,
-        within: Duration,
+        duration: Duration,
         clock: &(impl Clock + Clone + 'static),
     ) -> anyhow::Result<f64> {
         let port = self.leader;
         let value = base64_of(VALUE_BYTES);
-        rate(writers, within, clock, |number| {
-            // The key's name in base64 is its own: any letters are.
+        rate(writers, duration, clock, |number| {
+            // The gateway expects keys in base64. Twelve letters and digits are already valid
+            // base64.
             let put = json!({ "key": format!("bench{number:07}"), "value": value }).to_string();
             async move { Ok(Put { gateway: Gateway::connect(port).await?, put }) }
         })
         .await
     }
 
-    /// Writes per second as `etcdctl check perf` counts them, with 500 clients that want 8,000 a
-    /// second; takes a minute.
+    /// Runs `etcdctl check perf` and returns the writes per second that it reports. The check uses
+    /// 500 clients that aim for 8,000 writes per second, and takes a minute.
+    ///
+    /// Fails if `etcdctl` cannot be run, times out, or prints no throughput.
     pub async fn check_perf(&self) -> anyhow::Result<f64> {
         let endpoint = format!("http://127.0.0.1:{}", self.leader);
         let mut command = tokio::process::Command::new("etcdctl");
@@ -98,27 +110,28 @@ impl Etcd {
         let output = tokio::time::timeout(CHECK_PATIENCE, command.output())
             .await
             .context("it takes too long")??;
-        let said = String::from_utf8_lossy(&output.stdout).into_owned();
-        throughput_in(&said)
-            .with_context(|| format!("etcdctl check perf told no throughput: {said}"))
+        let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
+        throughput_in(&stdout)
+            .with_context(|| format!("etcdctl check perf told no throughput: {stdout}"))
     }
 }
 
-/// The number before "writes/s".
-fn throughput_in(said: &str) -> Option<f64> {
-    let before = said.split(" writes/s").next().filter(|before| before.len() < said.len())?;
+/// Returns the number before "writes/s" in the output of `etcdctl check perf`, if there is one.
+fn throughput_in(stdout: &str) -> Option<f64> {
+    let (before, _) = stdout.split_once(" writes/s")?;
     before.rsplit(' ').next()?.parse().ok()
 }
 
-/// So many random-looking letters of base64.
+/// Returns arbitrary but valid base64 text that decodes to about `bytes` bytes.
 fn base64_of(bytes: usize) -> String {
-    let letter = |place: usize| char::from(b'A' + u8::try_from(place * 7 % 26).unwrap_or(0));
+    let letter = |index: usize| char::from(b'A' + u8::try_from(index * 7 % 26).unwrap_or(0));
     (0..bytes * 4 / 3 / 4 * 4).map(letter).collect()
 }
 
-/// Writes one key again and again.
+/// A benchmark writer that repeatedly writes one key to etcd.
 struct Put {
     gateway: Gateway,
+    /// The JSON body of the put request.
     put: String,
 }
 
@@ -129,7 +142,7 @@ impl Writer for Put {
     }
 }
 
-/// A connection to a gateway that stays open.
+/// A persistent HTTP connection to the gateway of an etcd member.
 struct Gateway {
     stream: BufReader<TcpStream>,
     port: u16,
@@ -142,6 +155,7 @@ impl Gateway {
         Ok(Self { stream: BufReader::new(stream), port })
     }
 
+    /// Sends a POST request and returns the response body. Fails unless the status is 200.
     async fn post(&mut self, path: &str, body: &str) -> anyhow::Result<Vec<u8>> {
         let port = self.port;
         let len = body.len();
@@ -150,8 +164,9 @@ impl Gateway {
         );
         self.stream.get_mut().write_all(request.as_bytes()).await?;
 
+        // Read the status line and the headers.
         let mut len = None;
-        let mut good = false;
+        let mut is_ok = false;
         let mut line = String::new();
         loop {
             line.clear();
@@ -160,7 +175,7 @@ impl Gateway {
                 "etcd closed the connection"
             );
             if line.starts_with("HTTP/1.1") {
-                good = line.starts_with("HTTP/1.1 200");
+                is_ok = line.starts_with("HTTP/1.1 200");
             }
             if let Some(value) = line.to_ascii_lowercase().strip_prefix("content-length:") {
                 len = Some(value.trim().parse::<usize>()?);
@@ -170,13 +185,14 @@ impl Gateway {
             }
         }
 
-        let mut answer = vec![0; len.context("etcd told no length")?];
-        self.stream.read_exact(&mut answer).await?;
-        anyhow::ensure!(good, "etcd refused: {}", String::from_utf8_lossy(&answer));
-        Ok(answer)
+        let mut response = vec![0; len.context("etcd told no length")?];
+        self.stream.read_exact(&mut response).await?;
+        anyhow::ensure!(is_ok, "etcd refused: {}", String::from_utf8_lossy(&response));
+        Ok(response)
     }
 }
 
+/// Sends one JSON request to the etcd member at `port` over a new connection.
 async fn ask_once(port: u16, path: &str, body: &Value) -> anyhow::Result<Value> {
     let answer = Gateway::connect(port).await?.post(path, &body.to_string()).await?;
     Ok(serde_json::from_slice(&answer)?)

@@ -1,4 +1,4 @@
-//! How long writes stop when the leader dies, or hands over.
+//! Measures for how long writes stop when the Raft leader dies or transfers its leadership.
 
 use super::group::{ASK_WITHIN, Group};
 use anyhow::Context;
@@ -6,43 +6,50 @@ use saltern_lab::measure::percentile;
 use serde_json::json;
 use std::time::Duration;
 
-/// How long writers run before something happens to the leader.
+/// The time for which writers run before the leader is changed.
 const BEFORE: Duration = Duration::from_millis(500);
 
-/// What happens to the leader.
+/// The way in which the benchmark forces a change of leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Change {
-    /// kill -9
+    /// Kills the leader with SIGKILL.
     Kill,
-    /// It hands over.
+    /// Has the leader transfer its leadership to another member.
     Transfer,
 }
 
-/// The longest gap of each of `rounds`, in milliseconds, as a survivor's writers see it. They are
-/// watched for `watched`.
+/// Changes the leader `rounds` times. In each round, another member writes for the duration
+/// `window` and records its longest gap between writes.
+///
+/// Returns the median and the maximum of these gaps, in milliseconds.
+///
+/// Fails if a member does not respond, nothing is written, or a killed member does not catch up.
 pub async fn rounds(
     group: &mut Group,
     change: Change,
     rounds: u32,
-    watched: Duration,
+    window: Duration,
 ) -> anyhow::Result<(f64, f64)> {
     let mut gaps = Vec::new();
     for round in 1..=rounds {
-        let gap = one(group, change, watched).await?;
+        let gap = one(group, change, window).await?;
         eprintln!("… {change:?} {round} of {rounds}: {gap:.0} ms");
         gaps.push(gap);
     }
     Ok((percentile(gaps.clone(), 50), percentile(gaps, 100)))
 }
 
-async fn one(group: &mut Group, change: Change, watched: Duration) -> anyhow::Result<f64> {
+/// Changes the leader once and returns the longest gap in another member's writes, in milliseconds.
+async fn one(group: &mut Group, change: Change, window: Duration) -> anyhow::Result<f64> {
     let leader = group.leader().await?.number;
     let survivor = (*group.others(leader).first().context("there are survivors")?).clone();
-    let target = group.standing(survivor.number).await?.number("id")?;
-    let question = json!({ "do": "gap", "millis": watched.as_millis() as u64 });
-    let watching = tokio::spawn({
+    let survivor_id = group.standing(survivor.number).await?.number("id")?;
+
+    // Start writing through a surviving member before the leader changes.
+    let request = json!({ "do": "gap", "millis": window.as_millis() as u64 });
+    let probe = tokio::spawn({
         let survivor = survivor.clone();
-        async move { survivor.ask(question, watched + ASK_WITHIN).await }
+        async move { survivor.ask(request, window + ASK_WITHIN).await }
     });
     tokio::time::sleep(BEFORE).await;
 
@@ -51,18 +58,20 @@ async fn one(group: &mut Group, change: Change, watched: Duration) -> anyhow::Re
         Change::Transfer => {
             group
                 .member(leader)
-                .ask(json!({ "do": "transfer", "to": target as u64 }), ASK_WITHIN)
+                .ask(json!({ "do": "transfer", "to": survivor_id as u64 }), ASK_WITHIN)
                 .await?;
         }
     }
 
-    let seen = watching.await??;
-    anyhow::ensure!(seen.number("count")? > 0.0, "nothing was written at all");
+    let response = probe.await??;
+    anyhow::ensure!(response.number("count")? > 0.0, "nothing was written at all");
+
+    // Bring a killed leader back and let it catch up, ready for the next round.
     if change == Change::Kill {
         let applied = group.standing(survivor.number).await?.number("applied")?;
         group.restart(leader)?;
         group.wait_for(leader, applied, ASK_WITHIN).await?;
     }
 
-    seen.number("gap_ms")
+    response.number("gap_ms")
 }

@@ -1,4 +1,4 @@
-//! Three members of the benchmark, as processes, and what is done to them.
+//! Starts, kills and inspects the three member processes of the Raft benchmark.
 
 use super::member::{Member, SOCKET, Said};
 use crate::threads::Threads;
@@ -11,50 +11,55 @@ use serde_json::json;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// Members of the group.
+/// The number of members in the benchmark's Raft group.
 pub const MEMBERS: usize = 3;
 
-/// Where they are, if they are apart.
+/// The region of each member, for measurements with simulated latency.
 pub const REGIONS: [&str; MEMBERS] = ["eu", "us", "ap"];
 
-/// Minions that have keys: as many as return for one job.
+/// The number of minions with accepted keys, which is also the number of returns for one job.
 pub const MINIONS: u32 = 10_000;
 
-/// The program that the members run, beside this one.
+/// The name of the program that the members run. It is in the same directory as this program.
 const PROGRAM: &str = "raft-member";
 
-/// How long a short question may take.
+/// The timeout for a short request to a member.
 pub const ASK_WITHIN: Duration = Duration::from_secs(60);
 
-/// How long a leader may take to be there.
+/// The longest wait for the group to have a leader.
 const LEADER_PATIENCE: Duration = Duration::from_secs(60);
 
-/// Pause between two looks.
+/// The pause between two polls of the members' status.
 const POLL: Duration = Duration::from_millis(20);
 
-/// The group.
+/// The Raft group that the benchmark measures: three master processes with a control socket each.
 pub struct Group {
-    /// The processes.
+    /// The members' processes.
     pub cluster: Cluster,
     members: Vec<Member>,
-    /// Gone with the group, with everything in it.
+    /// The members' data directory, which is deleted when the group is dropped.
     _dir: tempfile::TempDir,
 }
 
 impl Group {
-    /// Brings the group up in a directory of its own below `above`. `extra` are lines of every
-    /// member's configuration.
-    pub async fn start(above: &Path, extra: &str) -> anyhow::Result<Self> {
-        Self::start_apart(above, extra, None).await
+    /// Starts the group in a temporary directory under `parent`, and accepts the minions' keys.
+    /// `extra` holds extra lines for every member's configuration.
+    ///
+    /// Fails if the member program is missing or the group does not start.
+    pub async fn start(parent: &Path, extra: &str) -> anyhow::Result<Self> {
+        Self::start_apart(parent, extra, None).await
     }
 
-    /// The same, with every member in a region of its own, and these distances between the regions.
+    /// Starts the group like [`Self::start`], with each member in its own region. If `distances` is
+    /// set, the traffic between regions is delayed accordingly.
+    ///
+    /// Fails if the member program is missing or the group does not start.
     pub async fn start_apart(
-        above: &Path,
+        parent: &Path,
         extra: &str,
         distances: Option<Distances>,
     ) -> anyhow::Result<Self> {
-        let dir = tempfile::Builder::new().prefix("saltern-bench-").tempdir_in(above)?;
+        let dir = tempfile::Builder::new().prefix("saltern-bench-").tempdir_in(parent)?;
         let socket = format!("{DIR_PLACEHOLDER}/{SOCKET}");
         let plan = Plan {
             masters: MEMBERS,
@@ -71,6 +76,7 @@ impl Group {
         let dirs = cluster.fleet.masters.iter().map(|master| master.dir.clone()).enumerate();
         let members = dirs.map(|(number, dir)| Member::new(number, &dir)).collect();
         let group = Self { cluster, members, _dir: dir };
+
         eprintln!("… accepting {MINIONS} keys");
         group
             .leader()
@@ -80,12 +86,12 @@ impl Group {
         Ok(group)
     }
 
-    /// A member.
+    /// Returns the member with index `number`.
     pub fn member(&self, number: usize) -> &Member {
         &self.members[number]
     }
 
-    /// Members that run, without `number`.
+    /// Returns all running members except the one with index `number`.
     pub fn others(&self, number: usize) -> Vec<&Member> {
         self.members
             .iter()
@@ -97,14 +103,18 @@ impl Group {
         self.cluster.fleet.masters[number].process.is_some()
     }
 
-    /// Where a member stands.
+    /// Returns a member's Raft status, with the values `id`, `leads`, `term` and `applied`.
+    ///
+    /// Fails if the member does not respond in time.
     pub async fn standing(&self, number: usize) -> anyhow::Result<Said> {
         self.members[number].ask(json!({ "do": "where" }), ASK_WITHIN).await
     }
 
-    /// The member that leads, once there is one.
+    /// Waits until a member is the leader, and returns that member.
+    ///
+    /// Fails if a running member does not respond or no leader appears in time.
     pub async fn leader(&self) -> anyhow::Result<&Member> {
-        let look = async {
+        let poll = async {
             loop {
                 for member in self.members.iter().filter(|member| self.runs(member.number)) {
                     if self.standing(member.number).await?.number("leads")? > 0.0 {
@@ -114,54 +124,60 @@ impl Group {
                 tokio::time::sleep(POLL).await;
             }
         };
-        tokio::time::timeout(LEADER_PATIENCE, look).await.context("no member leads")?
+        tokio::time::timeout(LEADER_PATIENCE, poll).await.context("no member leads")?
     }
 
-    /// Kills a member (SIGKILL).
+    /// Kills the member with index `number` with SIGKILL.
+    ///
+    /// Fails if the member is not running.
     pub fn kill(&mut self, number: usize) -> anyhow::Result<()> {
         self.cluster.fleet.masters[number].process.take().context("the member runs")?.kill();
         Ok(())
     }
 
-    /// Starts a member again.
+    /// Starts the killed member with index `number` again.
+    ///
+    /// Fails if its process cannot be spawned.
     pub fn restart(&mut self, number: usize) -> anyhow::Result<()> {
         Ok(self.cluster.fleet.start_master(number)?)
     }
 
-    /// Waits until a member has applied `index`.
+    /// Waits until the member with index `number` has applied the log up to `index`.
+    ///
+    /// Fails if that takes longer than `within` or the member does not respond.
     pub async fn wait_for(
         &self,
         number: usize,
         index: f64,
         within: Duration,
     ) -> anyhow::Result<()> {
-        let look = async {
+        let poll = async {
             while self.standing(number).await?.number("applied")? < index {
                 tokio::time::sleep(POLL).await;
             }
             anyhow::Ok(())
         };
 
-        let late =
+        let timeout_message =
             || format!("member {} has not applied entry {index} within {within:?}", number + 1);
-        tokio::time::timeout(within, look).await.with_context(late)?
+        tokio::time::timeout(within, poll).await.with_context(timeout_message)?
     }
 
-    /// Bytes that the members' processes have written to the disk so far.
+    /// Returns the total number of bytes that the running members have written to disk.
     pub fn written(&self) -> f64 {
         let processes =
             self.cluster.fleet.masters.iter().filter_map(|master| master.process.as_ref());
         processes.filter_map(|process| written_by(process.id())).sum()
     }
 
-    /// Processor time that the members' processes have used so far, in microseconds.
+    /// Returns the total CPU time that the running members have used, in microseconds.
     pub fn processor_us(&self) -> f64 {
         let processes =
             self.cluster.fleet.masters.iter().filter_map(|master| master.process.as_ref());
         processes.filter_map(|process| used_by(process.id())).sum()
     }
 
-    /// The threads of all members.
+    /// Returns a snapshot of the CPU counters of all running members' threads.
     pub fn threads(&self) -> Threads {
         Threads::of(
             self.cluster
@@ -173,22 +189,24 @@ impl Group {
     }
 }
 
-/// Processor time of a process, in microseconds: user and system.
+/// Returns the user and system CPU time of a process in microseconds, or `None` if it has exited.
 pub fn used_by(process: u32) -> Option<f64> {
     let stat = procfs::process::Process::new(process.cast_signed()).ok()?.stat().ok()?;
     Some((stat.utime + stat.stime) as f64 * 1e6 / procfs::ticks_per_second() as f64)
 }
 
-/// Bytes that a process has sent to the disk, as the kernel counts them.
+/// Returns the number of bytes that a process has written to disk, as the kernel counts them.
 fn written_by(process: u32) -> Option<f64> {
     let io = procfs::process::Process::new(process.cast_signed()).ok()?.io().ok()?;
     Some(io.write_bytes as f64)
 }
 
+/// Returns binaries in which the benchmark's member program takes the place of the master. Fails if
+/// that program has not been built.
 fn programs() -> anyhow::Result<Binaries> {
     let exe = std::env::current_exe()?;
-    let beside = exe.parent().context("a program has a directory")?;
-    let member: PathBuf = beside.join(PROGRAM);
+    let bin_dir = exe.parent().context("a program has a directory")?;
+    let member: PathBuf = bin_dir.join(PROGRAM);
     anyhow::ensure!(
         member.is_file(),
         "{} is missing: `ops/bench raft` builds it",

@@ -1,5 +1,5 @@
-//! What the disk allows: as many loops as there are members, each of them writing and syncing one
-//! page again and again.
+//! Measures the sync rate of the disk, which limits the rate of single Raft writes. One loop per
+//! Raft member repeatedly writes and syncs one page.
 
 use saltern_wire::io::Clock;
 use std::fs::File;
@@ -7,25 +7,28 @@ use std::io::{Seek, SeekFrom, Write};
 use std::path::Path;
 use std::time::Duration;
 
-/// Bytes that each sync covers.
+/// The number of bytes that are written before each sync.
 const PAGE_BYTES: usize = 4096;
 
-/// Pages of a file: it is written over from the beginning then, so that it never grows while it is
-/// measured.
+/// The number of pages in the test file. Writing wraps around to the start, so that the file never
+/// grows during the measurement.
 const PAGES: u64 = 256;
 
-/// Syncs per second that each of `loops` concurrent loops reaches in `dir`, on the average.
+/// Runs `loops` concurrent write-and-sync loops in `dir` for `duration`, and returns the average
+/// number of syncs per second of one loop.
+///
+/// Fails if a file cannot be written or synced.
 pub async fn fdatasync_per_s(
     dir: &Path,
     loops: usize,
-    within: Duration,
+    duration: Duration,
     clock: &(impl Clock + Clone + 'static),
 ) -> anyhow::Result<f64> {
     let mut running = tokio::task::JoinSet::new();
     for number in 0..loops {
         let path = dir.join(format!("limit-{number}"));
         let clock = clock.clone();
-        running.spawn_blocking(move || one_loop(&path, within, &clock));
+        running.spawn_blocking(move || one_loop(&path, duration, &clock));
     }
 
     let mut sum = 0.0;
@@ -35,7 +38,8 @@ pub async fn fdatasync_per_s(
     Ok(sum / loops as f64)
 }
 
-fn one_loop(path: &Path, within: Duration, clock: &impl Clock) -> anyhow::Result<f64> {
+/// Writes and syncs pages of a new file at `path` for `duration`, and returns the syncs per second.
+fn one_loop(path: &Path, duration: Duration, clock: &impl Clock) -> anyhow::Result<f64> {
     let mut file = File::options().create(true).truncate(true).write(true).open(path)?;
     file.write_all(&vec![1; PAGE_BYTES * usize::try_from(PAGES)?])?;
     file.sync_all()?;
@@ -43,7 +47,7 @@ fn one_loop(path: &Path, within: Duration, clock: &impl Clock) -> anyhow::Result
     let page = [7; PAGE_BYTES];
     let started = clock.monotonic();
     let mut count = 0_u64;
-    while clock.monotonic().saturating_sub(started) < within {
+    while clock.monotonic().saturating_sub(started) < duration {
         file.seek(SeekFrom::Start(count % PAGES * PAGE_BYTES as u64))?;
         file.write_all(&page)?;
         file.sync_data()?;

@@ -1,4 +1,4 @@
-//! Questions to a member of the benchmark, over the unix socket in its directory.
+//! Sends requests to a member of the Raft benchmark, over the Unix socket in its directory.
 
 use anyhow::Context;
 use serde_json::Value;
@@ -7,29 +7,31 @@ use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::UnixStream;
 
-/// The socket's name in a member's directory.
+/// The file name of the control socket in a member's directory.
 pub const SOCKET: &str = "bench.sock";
 
-/// How long a member that was just started may take to open its socket.
+/// The longest wait for a newly started member to open its control socket.
 const START_PATIENCE: Duration = Duration::from_secs(60);
 
-/// Pause between two tries.
+/// The pause between two attempts to connect.
 const POLL: Duration = Duration::from_millis(10);
 
-/// A member that can be asked.
+/// A handle for sending requests to one member process of the Raft benchmark.
 #[derive(Debug, Clone)]
 pub struct Member {
-    /// Its place in the fleet, from 0.
+    /// The member's index among the masters, starting at 0.
     pub number: usize,
     socket: PathBuf,
 }
 
-/// What a member said: numbers by name.
+/// A benchmark member's response to a request: a JSON object of named numbers.
 #[derive(Debug, Clone)]
 pub struct Said(Value);
 
 impl Said {
-    /// The number called `name`.
+    /// Returns the number called `name`.
+    ///
+    /// Fails if the response has no such number.
     pub fn number(&self, name: &str) -> anyhow::Result<f64> {
         self.0
             .get(name)
@@ -39,36 +41,40 @@ impl Said {
 }
 
 impl Member {
-    /// The member in `dir`.
+    /// Creates a handle for the member with index `number`, whose data directory is `dir`.
     pub fn new(number: usize, dir: &std::path::Path) -> Self {
         Self { number, socket: dir.join(SOCKET) }
     }
 
-    /// Asks one question, and waits for its answer as long as it takes, at most `within`.
-    pub async fn ask(&self, question: Value, within: Duration) -> anyhow::Result<Said> {
-        let asked = tokio::time::timeout(within, self.converse(&question)).await;
-        asked.with_context(|| {
-            format!("member {} did not answer {question} within {within:?}", self.number + 1)
+    /// Sends one JSON request to the member and waits for its response.
+    ///
+    /// Fails if the member reports an error, exits, or does not respond before `timeout`.
+    pub async fn ask(&self, request: Value, timeout: Duration) -> anyhow::Result<Said> {
+        let result = tokio::time::timeout(timeout, self.converse(&request)).await;
+        result.with_context(|| {
+            format!("member {} did not answer {request} within {timeout:?}", self.number + 1)
         })?
     }
 
-    async fn converse(&self, question: &Value) -> anyhow::Result<Said> {
+    /// Sends `request` as one line on a new connection and reads one line in response.
+    async fn converse(&self, request: &Value) -> anyhow::Result<Said> {
         let mut stream = self.connect().await?;
-        stream.write_all(format!("{question}\n").as_bytes()).await?;
+        stream.write_all(format!("{request}\n").as_bytes()).await?;
         let mut line = String::new();
         BufReader::new(stream).read_line(&mut line).await?;
 
-        let answer: Value = serde_json::from_str(&line).with_context(|| {
-            format!("member {} ended while it was asked {question}", self.number + 1)
+        let response: Value = serde_json::from_str(&line).with_context(|| {
+            format!("member {} ended while it was asked {request}", self.number + 1)
         })?;
-        match answer.get("error") {
+        match response.get("error") {
             Some(error) => {
-                anyhow::bail!("member {} cannot answer {question}: {error}", self.number + 1)
+                anyhow::bail!("member {} cannot answer {request}: {error}", self.number + 1)
             }
-            None => Ok(Said(answer)),
+            None => Ok(Said(response)),
         }
     }
 
+    /// Connects to the member's control socket, retrying while the member starts up.
     async fn connect(&self) -> anyhow::Result<UnixStream> {
         let mut tries = START_PATIENCE.as_millis() / POLL.as_millis();
         loop {

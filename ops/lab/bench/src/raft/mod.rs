@@ -1,21 +1,23 @@
-//! `ops/bench raft`: what the replicated core does on this machine: three members as processes,
-//! real files, real syncs.
+//! `ops/bench raft`: measures Raft and the store on this machine, with three member processes, real
+//! files and real disk syncs.
 //!
 //! ```text
-//!   limit ── what the disk allows        group, member ── the processes, and questions to them
-//!   gaps, snapshot ── measurements       etcd, nats (writers) ── the same writes on a peer, with --peers
+//!   disk_limit          ── the sync rate that the disk allows
+//!   group, member       ── the member processes, and requests to them
+//!   gaps, snapshot      ── leader changes and large snapshots
+//!   etcd, nats, writers ── the same writes on other products, with --peers
 //! ```
 //!
-//! Each rate comes with the CPU time per write, summed over all members (`…_cpu_us_N`): that tells
-//! more than a rate where the machine is busy with other things.
+//! Each rate comes with the CPU time per write, summed over all members (`…_cpu_us_N`). On a busy
+//! machine, CPU time is more reliable than a rate.
 //!
-//! The members are masters in everything (`cluster/bench`); the load comes from inside of the
-//! leader's process, so that the figures do not measure a client. Figures go to stdout, one JSON
-//! object a line; what is going on goes to stderr.
+//! The members are complete masters (`cluster/bench`). The load is generated inside the leader's
+//! process, so that no client is measured. Measurements go to stdout, one JSON object per line, and
+//! progress goes to stderr.
 //!
-//! **Invariants.** A figure is what was measured in this run. A peer's figure has its name in
-//! `peer`, and in `ratio` how many times as much ours is. Whatever was started ends with the run,
-//! and its directory goes.
+//! Only measurements from the current run are printed. A measurement of another product has that
+//! product's name in `peer`, and Saltern's value divided by the product's in `ratio`. All processes
+//! and directories are removed when the run ends.
 
 pub mod etcd;
 pub mod gaps;
@@ -39,50 +41,51 @@ use serde_json::json;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// Bytes of a write's payload.
+/// The size of a write's payload, in bytes.
 const PAYLOAD_BYTES: f64 = 256.0;
 
-/// Writers for whom etcd's own load generator is asked as well.
+/// The number of concurrent writers at which etcd's own load generator is run as well.
 const CHECKED_WRITERS: u32 = 256;
 
-/// Writers whose bytes on the disk are counted.
+/// The number of concurrent writers at which write amplification is measured.
 const AMPLIFIED_WRITERS: u32 = 256;
 
-/// Returns that are owed before a measurement of them begins, for each of its milliseconds: more
-/// than there will be.
+/// The number of outstanding job returns to prepare for each millisecond that returns are measured.
+/// This is more than the cluster can commit, so the writers never run out.
 const RETURNS_PER_MS: u64 = 60;
 
-/// How far apart members in different regions are.
+/// The simulated round-trip time between members in different regions.
 const ROUND_TRIP: Duration = Duration::from_millis(100);
 
-/// How long writers are watched around a change of leader: several elections.
+/// The time for which writes are observed around a change of leader. It covers several elections.
 const WATCHED: Duration = Duration::from_secs(3);
 
-/// The same where elections take seconds.
+/// The time for which writes are observed around a change of leader across regions, where an
+/// election takes seconds.
 const WATCHED_APART: Duration = Duration::from_secs(10);
 
-/// What is measured.
+/// One of the measurements of the Raft benchmark.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum Part {
-    /// Writes of one entry each, with the disk's limit beside
+    /// Writes of one log entry each, next to the disk's sync rate
     Writes,
-    /// Returns in batches
+    /// Job returns that are committed in batches
     Batched,
     /// 10,000 returns of one job
     Returns,
-    /// Revocations while large returns come in
+    /// Key revocations while large returns arrive
     Revoke,
-    /// The leader is killed
+    /// The gap in writes when the leader is killed
     Kill,
-    /// The leader hands over
+    /// The gap in writes when the leadership is transferred
     Transfer,
-    /// A round trip of 100 ms between the members
+    /// Commits and elections with a round trip of 100 ms between the members
     Geo,
-    /// A large state: snapshot and restart
+    /// Snapshot and restart with a large replicated state
     Snapshot,
 }
 
-/// Every part.
+/// All measurements of the Raft benchmark.
 const ALL: [Part; 8] = [
     Part::Writes,
     Part::Batched,
@@ -94,37 +97,37 @@ const ALL: [Part; 8] = [
     Part::Snapshot,
 ];
 
-/// What the benchmark may be told.
+/// The command-line arguments of `ops/bench raft`.
 #[derive(Debug, Clone, clap::Args)]
 pub struct Arguments {
-    /// How figures are written
+    /// Output format
     #[arg(short, long, value_enum, default_value_t = Output::Json)]
     pub output: Output,
-    /// Only these parts, with commas between them
+    /// Measure only these parts, separated by commas
     #[arg(long, value_enum, value_delimiter = ',')]
     pub only: Vec<Part>,
-    /// A short form: fewer rounds, shorter measurements, a smaller state
+    /// Use fewer rounds, shorter measurements and a smaller state
     #[arg(long)]
     pub quick: bool,
-    /// Rounds of each gap measurement
+    /// Number of rounds of each leader-change measurement
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=100))]
     pub rounds: Option<u32>,
-    /// Writers at one time, with commas between the numbers
+    /// Numbers of concurrent writers, separated by commas
     #[arg(long, value_delimiter = ',', value_parser = clap::value_parser!(u32).range(1..=1024))]
     pub writers: Vec<u32>,
-    /// Milliseconds of each measurement of writes
+    /// Duration of each write measurement, in milliseconds
     #[arg(long, value_parser = clap::value_parser!(u64).range(100..=600_000))]
     pub millis: Option<u64>,
-    /// MiB of the large state
+    /// Size of the large replicated state, in MiB
     #[arg(long, value_parser = clap::value_parser!(u64).range(16..=65_536))]
     pub mib: Option<u64>,
-    /// The same writes on etcd and NATS, where they are installed
+    /// Also run the writes on etcd and NATS, if they are installed
     #[arg(long)]
     pub peers: bool,
-    /// Where the members' directories are made: the disk that is measured
+    /// Parent of the members' data directories, which selects the disk to measure
     #[arg(long)]
     pub dir: Option<PathBuf>,
-    /// Lines for every member's configuration
+    /// Extra lines for every member's configuration
     #[arg(long, default_value = "")]
     pub extra: String,
 }
@@ -146,6 +149,7 @@ impl Arguments {
         }
     }
 
+    /// Returns the duration of each write measurement.
     fn within(&self) -> Duration {
         Duration::from_millis(self.millis.unwrap_or(if self.quick { 2_000 } else { 5_000 }))
     }
@@ -159,7 +163,7 @@ impl Arguments {
     }
 }
 
-/// A run: what was asked for, and the peer.
+/// One run of the Raft benchmark: its arguments, and the other products that it compares with.
 struct Run<'a> {
     arguments: &'a Arguments,
     clock: SystemClock,
@@ -167,7 +171,9 @@ struct Run<'a> {
     nats: Option<Nats>,
 }
 
-/// Measures what was asked for, writing each figure as it is known.
+/// Takes the selected Raft measurements and prints each as soon as it is known.
+///
+/// Fails if a cluster cannot be started, or a member reports an error or does not respond in time.
 pub async fn run(arguments: &Arguments) -> anyhow::Result<()> {
     let dir = tempfile::Builder::new().prefix("saltern-bench-").tempdir_in(arguments.dir())?;
     let mut run = Run { arguments, clock: SystemClock::new(), etcd: None, nats: None };
@@ -176,18 +182,20 @@ pub async fn run(arguments: &Arguments) -> anyhow::Result<()> {
         run.nats = Nats::start(dir.path()).await?;
     }
 
-    let near =
+    // All measurements without network latency share one Raft group.
+    let local_parts =
         [Part::Writes, Part::Batched, Part::Returns, Part::Revoke, Part::Kill, Part::Transfer];
-    if near.iter().any(|part| arguments.wants(*part)) {
+    if local_parts.iter().any(|part| arguments.wants(*part)) {
         let mut group = Group::start(dir.path(), &arguments.extra).await?;
         run.near(&mut group).await?;
     }
 
+    // Stop etcd and NATS. Each remaining measurement starts its own group.
     (run.etcd, run.nats) = (None, None);
     if arguments.wants(Part::Geo) {
         let extra = format!("profile: geo\n{}", arguments.extra);
-        let apart = Some(Distances::equal(ROUND_TRIP));
-        let mut group = Group::start_apart(dir.path(), &extra, apart).await?;
+        let distances = Some(Distances::equal(ROUND_TRIP));
+        let mut group = Group::start_apart(dir.path(), &extra, distances).await?;
         run.geo(&mut group).await?;
     }
 
@@ -204,7 +212,8 @@ impl Run<'_> {
         Figure::new(name, value, unit).print(self.arguments.output);
     }
 
-    /// What a peer did, beside what we did: `ours`.
+    /// Prints the measurement `value` of the other product `peer`, with its ratio to Saltern's
+    /// value `ours`.
     fn put_peer(
         &self,
         peer: &'static str,
@@ -216,7 +225,7 @@ impl Run<'_> {
         Figure::new(name, value, unit).of_peer(peer, ours).print(self.arguments.output);
     }
 
-    /// Everything with the members close to each other.
+    /// Takes the selected measurements that run without simulated latency between the members.
     async fn near(&self, group: &mut Group) -> anyhow::Result<()> {
         let arguments = self.arguments;
         if arguments.wants(Part::Writes) {
@@ -229,8 +238,12 @@ impl Run<'_> {
         }
         if arguments.wants(Part::Returns) {
             let leader = group.leader().await?;
-            let said = leader.ask(json!({ "do": "returns" }), ASK_WITHIN).await?;
-            self.put(format!("returns_{}_s", said.number("count")?), said.number("seconds")?, "s");
+            let response = leader.ask(json!({ "do": "returns" }), ASK_WITHIN).await?;
+            self.put(
+                format!("returns_{}_s", response.number("count")?),
+                response.number("seconds")?,
+                "s",
+            );
         }
         if arguments.wants(Part::Revoke) {
             self.revoke(group).await?;
@@ -245,45 +258,51 @@ impl Run<'_> {
         Ok(())
     }
 
+    /// Measures the disk's sync rate, and then single-entry writes for each number of concurrent
+    /// writers. Repeats the writes on etcd and NATS if they are running.
     async fn writes(&self, group: &Group) -> anyhow::Result<()> {
         eprintln!("… what the disk allows");
         let dir = self.arguments.dir();
-        let limit =
+        let syncs_per_s =
             limit::fdatasync_per_s(&dir, MEMBERS, self.arguments.within(), &self.clock).await?;
-        self.put("fdatasync_per_s", limit, "syncs/s");
+        self.put("fdatasync_per_s", syncs_per_s, "syncs/s");
 
         for writers in self.arguments.writers() {
             eprintln!("… single writes by {writers}");
-            let before = group.processor_us();
-            let threads = group.threads();
-            let said = self.load(group, "single", writers).await?;
-            let used = (group.processor_us() - before) / said.number("count")?;
-            let rate = rate(&said)?;
+            let cpu_before_us = group.processor_us();
+            let threads_before = group.threads();
+            let response = self.load(group, "single", writers).await?;
+            let cpu_per_write_us =
+                (group.processor_us() - cpu_before_us) / response.number("count")?;
+            let rate = rate(&response)?;
             let name = format!("writes_single_{writers}");
             self.put(&name, rate, "writes/s");
-            self.put(format!("write_p50_ms_{writers}"), said.number("p50_ms")?, "ms");
-            self.put(format!("write_p99_ms_{writers}"), said.number("p99_ms")?, "ms");
-            self.put(format!("write_cpu_us_{writers}"), used, "µs");
+            self.put(format!("write_p50_ms_{writers}"), response.number("p50_ms")?, "ms");
+            self.put(format!("write_p99_ms_{writers}"), response.number("p99_ms")?, "ms");
+            self.put(format!("write_cpu_us_{writers}"), cpu_per_write_us, "µs");
             let switches: u64 =
-                group.threads().since(&threads).values().map(|usage| usage.switches).sum();
+                group.threads().since(&threads_before).values().map(|usage| usage.switches).sum();
             self.put(
                 format!("write_switches_{writers}"),
-                switches as f64 / said.number("count")?,
+                switches as f64 / response.number("count")?,
                 "switches",
             );
+
+            // Compare with the disk's limit and with the other products.
             if writers == 1 {
-                self.put_peer("fdatasync", &name, limit, rate, "syncs/s");
+                self.put_peer("fdatasync", &name, syncs_per_s, rate, "syncs/s");
             }
             if let Some(nats) = &self.nats {
                 eprintln!("… the same on NATS");
-                let theirs = nats.publish(writers, self.arguments.within(), &self.clock).await?;
-                self.put_peer(nats.name(), &name, theirs, rate, "writes/s");
+                let peer_rate = nats.publish(writers, self.arguments.within(), &self.clock).await?;
+                self.put_peer(nats.name(), &name, peer_rate, rate, "writes/s");
             }
+
             let Some(etcd) = &self.etcd else { continue };
             eprintln!("… the same on etcd");
-            let theirs =
+            let peer_rate =
                 etcd.through_gateway(writers, self.arguments.within(), &self.clock).await?;
-            self.put_peer(etcd::NAME, &name, theirs, rate, "writes/s");
+            self.put_peer(etcd::NAME, &name, peer_rate, rate, "writes/s");
 
             if writers == CHECKED_WRITERS && !self.arguments.quick {
                 self.put_peer(
@@ -299,46 +318,62 @@ impl Run<'_> {
         Ok(())
     }
 
+    /// Measures the rate and CPU cost of job returns, which are committed in batches, with
+    /// `writers` concurrent writers.
     async fn batched(&self, group: &Group, writers: u32) -> anyhow::Result<()> {
         eprintln!("… returns by {writers}");
-        let owed = self.arguments.within().as_millis() as u64 * RETURNS_PER_MS;
-        group.leader().await?.ask(json!({ "do": "lay_in", "returns": owed }), ASK_WITHIN).await?;
-        let before = group.written();
-        let used_before = group.processor_us();
-        let said = self.load(group, "batched", writers).await?;
-        let used = (group.processor_us() - used_before) / said.number("count")?;
-        self.put(format!("writes_batched_{writers}"), rate(&said)?, "returns/s");
-        self.put(format!("return_cpu_us_{writers}"), used, "µs");
+        let outstanding_returns = self.arguments.within().as_millis() as u64 * RETURNS_PER_MS;
+        group
+            .leader()
+            .await?
+            .ask(json!({ "do": "lay_in", "returns": outstanding_returns }), ASK_WITHIN)
+            .await?;
+
+        let written_before = group.written();
+        let cpu_before_us = group.processor_us();
+        let response = self.load(group, "batched", writers).await?;
+        let cpu_per_return_us =
+            (group.processor_us() - cpu_before_us) / response.number("count")?;
+        self.put(format!("writes_batched_{writers}"), rate(&response)?, "returns/s");
+        self.put(format!("return_cpu_us_{writers}"), cpu_per_return_us, "µs");
+
         if writers == AMPLIFIED_WRITERS {
-            let payload = said.number("count")? * PAYLOAD_BYTES * MEMBERS as f64;
-            self.put("write_amplification", (group.written() - before) / payload, "bytes/byte");
+            let payload = response.number("count")? * PAYLOAD_BYTES * MEMBERS as f64;
+            self.put(
+                "write_amplification",
+                (group.written() - written_before) / payload,
+                "bytes/byte",
+            );
         }
 
         Ok(())
     }
 
-    async fn load(&self, group: &Group, how: &str, writers: u32) -> anyhow::Result<Said> {
-        let within = self.arguments.within();
+    /// Has the leader generate writes of the kind `kind` (`single` or `batched`) with `writers`
+    /// concurrent writers, and returns its statistics.
+    async fn load(&self, group: &Group, kind: &str, writers: u32) -> anyhow::Result<Said> {
+        let duration = self.arguments.within();
         let leader = group.leader().await?;
-        let question =
-            json!({ "do": how, "writers": writers, "millis": within.as_millis() as u64 });
-        leader.ask(question, within + ASK_WITHIN).await
+        let request =
+            json!({ "do": kind, "writers": writers, "millis": duration.as_millis() as u64 });
+        leader.ask(request, duration + ASK_WITHIN).await
     }
 
+    /// Measures the latency of key revocations, first alone and then while 16 MiB returns arrive.
     async fn revoke(&self, group: &Group) -> anyhow::Result<()> {
         eprintln!("… revocations, alone and beside returns of 16 MiB");
-        let within = self.arguments.within();
+        let duration = self.arguments.within();
         for (large, name) in [(false, "revoke_ms"), (true, "revoke_under_16mib_returns_ms")] {
-            let question =
-                json!({ "do": "revoke", "large": large, "millis": within.as_millis() as u64 });
-            let said = group.leader().await?.ask(question, within + ASK_WITHIN).await?;
-            self.put(format!("{name}_p50"), said.number("p50_ms")?, "ms");
-            self.put(format!("{name}_p99"), said.number("p99_ms")?, "ms");
+            let request =
+                json!({ "do": "revoke", "large": large, "millis": duration.as_millis() as u64 });
+            let response = group.leader().await?.ask(request, duration + ASK_WITHIN).await?;
+            self.put(format!("{name}_p50"), response.number("p50_ms")?, "ms");
+            self.put(format!("{name}_p99"), response.number("p99_ms")?, "ms");
 
             if large {
                 self.put(
                     "returns_16mib_mib_per_s",
-                    said.number("large_mib")? / within.as_secs_f64(),
+                    response.number("large_mib")? / duration.as_secs_f64(),
                     "MiB/s",
                 );
             }
@@ -347,6 +382,7 @@ impl Run<'_> {
         Ok(())
     }
 
+    /// Changes the leader `rounds` times, and prints the median and the longest gap in writes.
     async fn gaps(
         &self,
         group: &mut Group,
@@ -361,13 +397,16 @@ impl Run<'_> {
         Ok(())
     }
 
+    /// Measures commit latency and failover with the members in different regions.
     async fn geo(&self, group: &mut Group) -> anyhow::Result<()> {
         eprintln!("… commits over a round trip of {ROUND_TRIP:?}");
-        let said = self.load(group, "single", 1).await?;
-        self.put("commit_rtt100_ms_p50", said.number("p50_ms")?, "ms");
+        let response = self.load(group, "single", 1).await?;
+        self.put("commit_rtt100_ms_p50", response.number("p50_ms")?, "ms");
         self.gaps(group, "gap_kill_geo", Change::Kill, self.arguments.rounds(), WATCHED_APART).await
     }
 
+    /// Measures how long a large state takes to snapshot, to send to a member, and to load at a
+    /// restart.
     async fn snapshot(&self, group: &mut Group) -> anyhow::Result<()> {
         let mib = self.arguments.mib();
         let size = if mib == 1024 { "1gb".to_owned() } else { format!("{mib}mib") };
@@ -385,6 +424,7 @@ impl Run<'_> {
     }
 }
 
-fn rate(said: &Said) -> anyhow::Result<f64> {
-    Ok(said.number("count")? / said.number("seconds")?)
+/// Returns the operations per second from a member's statistics.
+fn rate(response: &Said) -> anyhow::Result<f64> {
+    Ok(response.number("count")? / response.number("seconds")?)
 }

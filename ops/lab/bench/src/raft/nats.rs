@@ -1,10 +1,11 @@
-//! The same writes on NATS JetStream, where it is installed: a stream with three replicas in files,
-//! beside each other on this machine.
+//! Runs the benchmark's writes on NATS JetStream, if it is installed: a file-backed stream with
+//! three replicas on this machine.
 //!
-//! **What is compared.** JetStream acknowledges a message that a majority of the replicas holds;
-//! its disk syncs follow, by default after two minutes (`sync_interval`, nats.io's documentation of
-//! JetStream's configuration). Versions from 2.10 know `sync_interval: always`, which is asked for
-//! where it is understood: the figure's name says which of the two was measured.
+//! The guarantees differ from Saltern's. JetStream acknowledges a message once a majority of the
+//! replicas holds it, and by default syncs to disk only after two minutes (see `sync_interval` in
+//! JetStream's configuration reference at nats.io). Versions from 2.10 support
+//! `sync_interval: always`, which is used where available. The printed product name shows which
+//! mode was measured.
 
 use super::writers::{Writer, rate};
 use crate::peer::{MEMBERS, Peer};
@@ -16,32 +17,36 @@ use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 
-/// How long they may take until a stream can be made.
+/// The longest wait until the NATS cluster is able to create a stream.
 const START_PATIENCE: Duration = Duration::from_secs(60);
 
-/// How long one answer may take.
+/// The timeout for one reply from NATS.
 const ANSWER_PATIENCE: Duration = Duration::from_secs(20);
 
-/// Pause between two looks.
+/// The pause between two attempts to create the stream.
 const POLL: Duration = Duration::from_millis(200);
 
-/// Bytes of a message.
+/// The size of each published message, in bytes.
 const VALUE_BYTES: usize = 256;
 
-/// Bytes of an answer: what is told of a stream has some hundreds.
+/// The maximum size of a reply, in bytes. A stream's description takes only a few hundred.
 const ANSWER_BYTES_MAX: usize = 64 * 1024;
 
-/// Where a connection hears answers.
+/// The prefix of the subject on which a connection receives replies.
 const INBOX: &str = "_INBOX.saltern";
 
-/// Three members with one stream.
+/// A running NATS cluster of three members with one replicated stream.
 pub struct Nats {
     peer: Peer,
+    /// The client port of the stream's leader.
     port: u16,
 }
 
 impl Nats {
-    /// Starts the members in `dir` and makes the stream; `None` if NATS is not installed.
+    /// Starts a NATS cluster in `dir` and creates the stream. Returns `None` if NATS is not
+    /// installed.
+    ///
+    /// Fails if the start script cannot be run or the stream cannot be created in time.
     pub async fn start(dir: &Path) -> anyhow::Result<Option<Self>> {
         let Some(peer) = Peer::start("nats", dir)? else { return Ok(None) };
         let made = tokio::time::timeout(START_PATIENCE, make_stream(&peer.ports)).await;
@@ -51,20 +56,23 @@ impl Nats {
         }))
     }
 
-    /// Its name in figures.
+    /// Returns the product name that is printed with measurements of NATS.
     pub fn name(&self) -> &'static str {
         self.peer.name
     }
 
-    /// Messages per second by `writers`, each waiting for the acknowledgement of its last one.
+    /// Publishes with `writers` concurrent writers for `duration`, and returns the messages per
+    /// second. Each writer waits for an acknowledgement before its next message.
+    ///
+    /// Fails if a connection fails or a message is not acknowledged.
     pub async fn publish(
         &self,
         writers: u32,
-        within: Duration,
+        duration: Duration,
         clock: &(impl Clock + Clone + 'static),
     ) -> anyhow::Result<f64> {
         let port = self.port;
-        rate(writers, within, clock, |number| async move {
+        rate(writers, duration, clock, |number| async move {
             let subject = format!("bench.{number}");
             let value = "x".repeat(VALUE_BYTES);
             Ok(Publishing { connection: Connection::open(port).await?, subject, value })
@@ -73,7 +81,7 @@ impl Nats {
     }
 }
 
-/// Publishes one message again and again.
+/// A benchmark writer that repeatedly publishes one message to NATS.
 struct Publishing {
     connection: Connection,
     subject: String,
@@ -82,21 +90,26 @@ struct Publishing {
 
 impl Writer for Publishing {
     async fn write(&mut self) -> anyhow::Result<()> {
-        let answer = self.connection.ask(&self.subject, &self.value).await?;
-        anyhow::ensure!(answer["seq"].is_number(), "a message was not taken: {answer}");
+        let reply = self.connection.ask(&self.subject, &self.value).await?;
+        anyhow::ensure!(reply["seq"].is_number(), "a message was not taken: {reply}");
         Ok(())
     }
 }
 
-/// Makes the stream and finds the member that leads it: a client elsewhere would measure one more
-/// hop.
+/// Creates the stream, retrying until that succeeds, and returns the client port of the stream's
+/// leader. A client of any other member would measure an extra hop.
 async fn make_stream(ports: &[u16]) -> u16 {
-    let wanted = json!({ "name": "BENCH", "subjects": ["bench.*"], "num_replicas": MEMBERS, "storage": "file" });
+    let config = json!({
+        "name": "BENCH",
+        "subjects": ["bench.*"],
+        "num_replicas": MEMBERS,
+        "storage": "file",
+    });
     loop {
         if let Ok(mut connection) = Connection::open(ports[0]).await
-            && let Ok(answer) =
-                connection.ask("$JS.API.STREAM.CREATE.BENCH", &wanted.to_string()).await
-            && let Some(leader) = answer["cluster"]["leader"].as_str()
+            && let Ok(reply) =
+                connection.ask("$JS.API.STREAM.CREATE.BENCH", &config.to_string()).await
+            && let Some(leader) = reply["cluster"]["leader"].as_str()
             && let Some(number) =
                 leader.strip_prefix("nats-").and_then(|number| number.parse::<usize>().ok())
             && let Some(port) = ports.get(number)
@@ -107,7 +120,7 @@ async fn make_stream(ports: &[u16]) -> u16 {
     }
 }
 
-/// A client's connection: one question at a time.
+/// A minimal NATS client connection that has one request in flight at a time.
 struct Connection {
     stream: BufReader<TcpStream>,
 }
@@ -128,17 +141,20 @@ impl Connection {
         Ok(connection)
     }
 
-    /// The subject that only this connection listens to: no other one has its port.
+    /// Returns this connection's reply subject, which its local port makes unique.
     fn inbox(&self) -> std::io::Result<String> {
         Ok(format!("{INBOX}.{}", self.stream.get_ref().local_addr()?.port()))
     }
 
+    /// Publishes `body` to `subject` and waits for the JSON reply.
     async fn ask(&mut self, subject: &str, body: &str) -> anyhow::Result<Value> {
         let message = format!("PUB {subject} {} {}\r\n{body}\r\n", self.inbox()?, body.len());
         self.stream.write_all(message.as_bytes()).await?;
         tokio::time::timeout(ANSWER_PATIENCE, self.answer()).await.context("no answer in time")?
     }
 
+    /// Reads protocol lines until a message arrives, and returns its JSON payload. Answers the
+    /// server's pings meanwhile.
     async fn answer(&mut self) -> anyhow::Result<Value> {
         loop {
             let mut line = String::new();
@@ -155,6 +171,7 @@ impl Connection {
                 continue;
             };
 
+            // The last field of a `MSG` line is the payload's length. A CRLF follows the payload.
             let len: usize = rest
                 .split_whitespace()
                 .next_back()

@@ -1,5 +1,5 @@
-//! A large state: made into a snapshot, shipped to a member that was away for too long, installed
-//! there; and loaded at a start.
+//! Measures snapshots of a large replicated state: creating one, installing it on a member that
+//! fell too far behind, and restarting with it.
 
 use super::group::{ASK_WITHIN, Group};
 use anyhow::Context;
@@ -7,42 +7,48 @@ use saltern_wire::io::Clock;
 use serde_json::json;
 use std::time::Duration;
 
-/// How long each step may take.
+/// The timeout for each step of the snapshot measurement.
 const PATIENCE: Duration = Duration::from_secs(600);
 
-/// Writers that are at work meanwhile.
+/// The number of concurrent writers that keep the cluster busy during the measurement.
 const WRITERS: u32 = 16;
 
-/// How long a step of a large state took, in seconds.
+/// The durations of the steps of the snapshot measurement, in seconds.
 #[derive(Debug, Clone, Copy)]
 pub struct Took {
-    /// A snapshot of it was made, while others wrote.
+    /// The time to create the snapshot under write load.
     pub made: f64,
-    /// From the start of the member that needs it until it had applied what the others had at that
-    /// time, while others wrote.
+    /// The time from starting the outdated member until it had applied everything that the leader
+    /// had applied at that start, under write load.
     pub shipped: f64,
-    /// From the start of a member that has it until it serves.
+    /// The time from restarting a member that has the large state until it serves requests.
     pub restarted: f64,
-    /// Whether the leader led all the time.
+    /// Whether the leader stayed the same throughout, without an election.
     pub led_on: bool,
 }
 
-/// Fills the state with `mib` of returns while one member is away, and brings that one back.
+/// Fills the replicated state with `mib` MiB of job returns while one member is down, then brings
+/// that member back through a snapshot. Returns how long each step took.
+///
+/// Fails if a member reports an error or a step times out.
 pub async fn measure(group: &mut Group, mib: u64, clock: &impl Clock) -> anyhow::Result<Took> {
     let leader = group.leader().await?.clone();
-    let away = group.others(leader.number).last().context("there are others")?.number;
+    let lagging = group.others(leader.number).last().context("there are others")?.number;
     let term = group.standing(leader.number).await?.number("term")?;
-    group.kill(away)?;
+
+    // Grow the state while one member is down.
+    group.kill(lagging)?;
     eprintln!("… filling the state with {mib} MiB");
     leader.ask(json!({ "do": "fill", "mib": mib }), PATIENCE).await?;
 
+    // Keep writing in the background until the snapshot is installed.
     let load = tokio::spawn({
         let leader = leader.clone();
         async move {
             loop {
-                let question = json!({ "do": "single", "writers": WRITERS, "millis": 1000 });
-                // It ends with the measurement.
-                if leader.ask(question, PATIENCE).await.is_err() {
+                let request = json!({ "do": "single", "writers": WRITERS, "millis": 1000 });
+                // The task is aborted below. It only ends here if the leader fails.
+                if leader.ask(request, PATIENCE).await.is_err() {
                     return;
                 }
             }
@@ -52,22 +58,25 @@ pub async fn measure(group: &mut Group, mib: u64, clock: &impl Clock) -> anyhow:
     eprintln!("… making a snapshot");
     let made = leader.ask(json!({ "do": "snapshot" }), PATIENCE).await?.number("seconds")?;
 
-    // The log is purged behind it, so that the member cannot come back without it.
-    let wanted = group.standing(leader.number).await?.number("applied")?;
+    // The log is purged up to the snapshot, so the member can only catch up by installing it.
+    let target_index = group.standing(leader.number).await?.number("applied")?;
     let started = clock.monotonic();
     eprintln!("… shipping it");
-    group.restart(away)?;
-    group.wait_for(away, wanted, PATIENCE).await?;
+    group.restart(lagging)?;
+    group.wait_for(lagging, target_index, PATIENCE).await?;
     let shipped = clock.monotonic().saturating_sub(started).as_secs_f64();
     load.abort();
     let led_on = group.standing(leader.number).await?.number("term")? <= term;
+
+    // Time a restart of the member, now that it has the large state.
     eprintln!("… restarting with it");
-    group.kill(away)?;
+    group.kill(lagging)?;
     let started = clock.monotonic();
-    group.restart(away)?;
-    group.cluster.wait_for_serving(away, PATIENCE).await?;
+    group.restart(lagging)?;
+    group.cluster.wait_for_serving(lagging, PATIENCE).await?;
     let restarted = clock.monotonic().saturating_sub(started).as_secs_f64();
+
     let applied = group.standing(leader.number).await?.number("applied")?;
-    group.wait_for(away, applied, ASK_WITHIN).await?;
+    group.wait_for(lagging, applied, ASK_WITHIN).await?;
     Ok(Took { made, shipped, restarted, led_on })
 }

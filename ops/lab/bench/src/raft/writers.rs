@@ -1,21 +1,26 @@
-//! Writers that each make their next write when the last one is acknowledged: how peers are asked.
+//! The load generator for other products, such as etcd. Each concurrent writer sends its next write
+//! when the previous one is acknowledged.
 
 use saltern_wire::io::Clock;
 use std::future::Future;
 use std::time::Duration;
 use tokio::task::JoinSet;
 
-/// One of them, connected.
+/// A connected client that writes to the product being measured.
 pub trait Writer: Send + 'static {
-    /// Makes a write and waits until it is acknowledged.
+    /// Sends one write and waits until it is acknowledged.
+    ///
+    /// Fails if the connection breaks or the write is rejected.
     fn write(&mut self) -> impl Future<Output = anyhow::Result<()>> + Send;
 }
 
-/// Writes per second of so many writers; `open` connects the one of a number, from 0. An error of
-/// any ends it.
+/// Runs `writers` concurrent writers for `duration` and returns their total writes per second.
+/// `open` connects the writer with the given index, starting at 0.
+///
+/// Fails if any writer fails.
 pub async fn rate<W: Writer, O>(
     writers: u32,
-    within: Duration,
+    duration: Duration,
     clock: &(impl Clock + Clone + 'static),
     open: impl Fn(u32) -> O,
 ) -> anyhow::Result<f64>
@@ -30,7 +35,7 @@ where
         tasks.spawn(async move {
             let mut writer = opening.await?;
             let mut count = 0_u64;
-            while clock.monotonic().saturating_sub(started) < within {
+            while clock.monotonic().saturating_sub(started) < duration {
                 writer.write().await?;
                 count += 1;
             }
