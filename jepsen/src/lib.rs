@@ -1,15 +1,15 @@
-//! The attacker: breaks everything below on purpose, and judges what came of it.
+//! Jepsen-style testing for Saltern. This crate injects faults into clusters, attacks them, and
+//! checks that the promises still held.
 //!
-//! ```text
-//!   real     whole clusters of real processes on this machine
-//!   attack   the attack list: strangers and rogues at every port while a fleet works
-//!   check    what a history breaks: pure, one property a file
-//!   report   a run as a page that people can look at
-//!   command  the subcommands of `saltern-jepsen`
-//! ```
+//! - [`real`] runs whole clusters of real processes on this machine.
+//! - [`attack`] attacks every port, as an outsider and as a malicious minion, while a fleet works.
+//! - [`check`] finds the violations in a history. The checkers are pure, with one property per
+//!   file.
+//! - [`report`] renders a run as a web page.
+//! - [`command`] holds the subcommands of `saltern-jepsen`.
 //!
-//! **It refuses** to pass a run that showed nothing, or to guess an outcome that the client never
-//! learned.
+//! A run that exercised nothing does not pass. An outcome that the client never learned is never
+//! guessed.
 
 pub mod attack;
 pub mod check;

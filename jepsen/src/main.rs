@@ -1,4 +1,5 @@
-//! `saltern-jepsen`: see [`saltern_jepsen::command`] for what it can do and how it ends.
+//! The `saltern-jepsen` program. See [`saltern_jepsen::command`] for its subcommands and exit
+//! codes.
 
 use clap::Parser;
 use std::process::ExitCode;

@@ -1,10 +1,14 @@
-//! Fault points are where they are said to be, and neither they nor planted bugs are in any
-//! release.
+//! Checks that fault points and planted bugs are in the expected source files, and that neither is
+//! part of a release.
 //!
 //! A release is `cargo build --release -p saltern-cluster -p saltern-minion -p saltern-cli`. Three
-//! things keep both out of it: no crate of it asks for the features, they do not compile without
-//! debug assertions, and without them the macro and the question leave nothing behind. Each has a
-//! test, and each test a control that shows that it can fail.
+//! safeguards keep both out of it:
+//!
+//! - No release crate enables the `faults` or `planted` feature.
+//! - The features do not compile without debug assertions.
+//! - Without the features, `fault_point!` and `planted::is` leave nothing in the binary.
+//!
+//! Each safeguard has a test, and each test has a control case that shows that it can fail.
 
 use saltern_lab::fleet::binaries::Binaries;
 use saltern_wire::testing::fault::{POINTS, Program};
@@ -22,7 +26,8 @@ fn cargo() -> String {
     std::env::var("CARGO").unwrap_or_else(|_| "cargo".into())
 }
 
-/// The features of `saltern-wire` that building these packages turns on, as cargo resolves them.
+/// Returns the output of `cargo tree` that lists the features of `saltern-wire` which are enabled
+/// when these `packages` are built.
 fn features_of_wire(packages: &[&str]) -> String {
     let mut command = Command::new(cargo());
     command.current_dir(root()).args([
@@ -50,18 +55,21 @@ fn no_package_of_a_release_asks_for_fault_points_or_planted_bugs() {
         release.iter().map(|package| features_of_wire(&[package])).collect();
     trees.push(features_of_wire(&release));
 
-    let tests = features_of_wire(&["saltern-jepsen"]);
-    for wanted in ["saltern-wire feature \"faults\"", "saltern-wire feature \"planted\""] {
+    let test_tree = features_of_wire(&["saltern-jepsen"]);
+    for feature in ["saltern-wire feature \"faults\"", "saltern-wire feature \"planted\""] {
         for tree in &trees {
             assert!(tree.contains("saltern-wire"), "{tree}");
-            assert!(!tree.contains(wanted), "{tree}");
+            assert!(!tree.contains(feature), "{tree}");
         }
-        assert!(tests.contains(wanted), "the control: tests do ask for them: {tests}");
+        assert!(test_tree.contains(feature), "the control: tests do ask for them: {test_tree}");
     }
 }
 
-/// What the compiler says about the crate `saltern-wire` with `feature`. It is given none of the
-/// crate's dependencies, and complains about that as well; what is looked for is said before.
+/// Compiles the crate `saltern-wire` with `feature` and returns the compiler's error output.
+/// `debug_assertions` is `yes` or `no`.
+///
+/// The crate's dependencies are not provided, so there are always errors. The `compile_error!` that
+/// the tests look for is reported before those.
 fn complaints(feature: &str, debug_assertions: &str, dir: &Path) -> String {
     let mut command = Command::new(std::env::var("RUSTC").unwrap_or_else(|_| "rustc".into()));
     command.args([
@@ -86,26 +94,27 @@ fn complaints(feature: &str, debug_assertions: &str, dir: &Path) -> String {
 #[test]
 fn neither_compiles_without_debug_assertions() {
     let dir = tempfile::tempdir().expect("a directory");
-    for (feature, refusal) in [
+    for (feature, expected_error) in [
         ("faults", "fault points are for tests and never part of a release"),
         ("planted", "planted bugs are for tests and never part of a release"),
     ] {
-        assert!(complaints(feature, "no", dir.path()).contains(refusal));
+        assert!(complaints(feature, "no", dir.path()).contains(expected_error));
         assert!(
-            !complaints(feature, "yes", dir.path()).contains(refusal),
+            !complaints(feature, "yes", dir.path()).contains(expected_error),
             "the control: with them it is no problem"
         );
     }
 
+    // The release profile must not switch debug assertions on.
     let manifest = std::fs::read_to_string(root().join("Cargo.toml")).expect("the manifest");
     let release = manifest.split("[profile.release]").nth(1).unwrap_or_default();
     let release = release.split("\n[").next().unwrap_or_default();
     assert!(!release.contains("debug-assertions = true"), "releases have none: {release}");
 }
 
-/// A program that passes every fault point and asks for every planted bug, compiled without the
-/// features; `more` is added to its `main`.
-fn program(dir: &Path, more: &str) -> Vec<u8> {
+/// Compiles a program that contains every fault point and queries every planted bug, without the
+/// features that enable them, and returns the binary. `extra_code` is appended to its `main`.
+fn program(dir: &Path, extra_code: &str) -> Vec<u8> {
     // The macro `fault_point!` expects its module at `crate::testing::fault`.
     let testing = root().join("pubsub/wire/src/testing");
     let mut text = format!("#[path = {:?}]\n", testing.display().to_string());
@@ -128,22 +137,25 @@ fn program(dir: &Path, more: &str) -> Vec<u8> {
         }
     }
 
-    text.push_str(more);
+    text.push_str(extra_code);
     text.push_str("}\n");
+
+    // Compile it as a release is compiled, without debug assertions.
     let source = dir.join("passes.rs");
-    let built = dir.join("passes");
+    let binary = dir.join("passes");
     std::fs::write(&source, text).expect("a file");
     let mut command = Command::new(std::env::var("RUSTC").unwrap_or_else(|_| "rustc".into()));
     let output = command
         .args(["--edition", "2024", "-C", "debug-assertions=no", "-o"])
-        .arg(&built)
+        .arg(&binary)
         .arg(&source)
         .output();
     let output = output.expect("rustc runs");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    std::fs::read(built).expect("a program")
+    std::fs::read(binary).expect("a program")
 }
 
+/// Returns whether the bytes of `program` contain the text `name`.
 fn holds(program: &[u8], name: &str) -> bool {
     regex::bytes::Regex::new(&regex::escape(name)).expect("a literal").is_match(program)
 }
@@ -151,6 +163,8 @@ fn holds(program: &[u8], name: &str) -> bool {
 #[test]
 fn a_program_without_the_feature_holds_no_name_of_a_point_and_one_with_it_all_of_its_own() {
     let dir = tempfile::tempdir().expect("a directory");
+
+    // Without the features, no name of a fault point or planted bug reaches the binary.
     let without = program(dir.path(), "");
     for point in POINTS {
         assert!(
@@ -169,18 +183,17 @@ fn a_program_without_the_feature_holds_no_name_of_a_point_and_one_with_it_all_of
         "the variable is in a program without planted bugs"
     );
 
+    // Control case: the search finds a name that the program really uses.
     let control = program(
         dir.path(),
         "    println!(\"{}\", fault::POINTS[std::process::id() as usize % 2].name);\n",
     );
     assert!(holds(&control, POINTS[0].name), "the control: a name that is used is found");
 
+    // The test builds of the master and the minion contain all of their names.
     let binaries = Binaries::find().expect("the programs are built");
-    let master = std::fs::read(binaries.master);
-
-    let minion = std::fs::read(binaries.minion);
-    let master = master.expect("a program");
-    let minion = minion.expect("a program");
+    let master = std::fs::read(binaries.master).expect("a program");
+    let minion = std::fs::read(binaries.minion).expect("a program");
     for point in POINTS {
         let program = match point.program {
             Program::Master => &master,
@@ -201,7 +214,7 @@ fn a_program_without_the_feature_holds_no_name_of_a_point_and_one_with_it_all_of
     }
 }
 
-/// Every source file below `dir`, by its path in the repository.
+/// Adds the text of every Rust file below `dir` to `found`, keyed by its path in the repository.
 fn sources(dir: &Path, found: &mut BTreeMap<String, String>) {
     for entry in std::fs::read_dir(dir).into_iter().flatten().flatten() {
         let path = entry.path();
@@ -237,20 +250,22 @@ fn every_point_is_passed_where_its_program_says_and_there_are_no_others() {
         sources(&root().join(dir).join("src"), &mut files);
     }
 
-    let mut places: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
+    // Find the files that use `fault_point!`, by the name of the point.
+    let mut files_by_point: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
     for (file, text) in &files {
         for after in text.split("fault_point!(").skip(1) {
             let name = after.trim_start().strip_prefix('"').and_then(|rest| rest.split('"').next());
-            places.entry(name.unwrap_or(after)).or_default().insert(file);
+            files_by_point.entry(name.unwrap_or(after)).or_default().insert(file);
         }
     }
 
+    // Every registered point must be used, and only in the source of its own program.
     for point in POINTS {
-        let found = places.remove(point.name).unwrap_or_default();
+        let found = files_by_point.remove(point.name).unwrap_or_default();
         assert!(!found.is_empty(), "{} is nowhere", point.name);
 
         for file in found {
-            let fits = match point.program {
+            let belongs_to_program = match point.program {
                 Program::Master => {
                     file.starts_with("cluster/")
                         || file.starts_with("store/")
@@ -262,11 +277,12 @@ fn every_point_is_passed_where_its_program_says_and_there_are_no_others() {
                         || file.ends_with("minion/src/outbox.rs")
                 }
             };
-            assert!(fits, "{} of {:?} is in {file}", point.name, point.program);
+            assert!(belongs_to_program, "{} of {:?} is in {file}", point.name, point.program);
         }
     }
 
-    assert!(places.is_empty(), "not in POINTS: {places:?}");
+    // Any name that is left over is used but not registered.
+    assert!(files_by_point.is_empty(), "not in POINTS: {files_by_point:?}");
 }
 
 #[test]
@@ -291,11 +307,13 @@ fn every_planted_bug_has_its_place() {
         sources(&root().join(dir).join("src"), &mut files);
     }
 
+    // Every registered bug is queried somewhere in the code.
     for (bug, name) in planted::ALL {
-        let question = format!("planted::is(Planted::{bug:?})");
-        assert!(files.values().any(|text| text.contains(&question)), "{name} is planted nowhere");
+        let call = format!("planted::is(Planted::{bug:?})");
+        assert!(files.values().any(|text| text.contains(&call)), "{name} is planted nowhere");
     }
 
+    // Every bug that the code queries is registered.
     for (file, text) in &files {
         for after in text.split("planted::is(Planted::").skip(1) {
             let bug = after.split(')').next().unwrap_or_default();

@@ -1,9 +1,9 @@
-//! The repository itself, checked: who may import whom, which words stay in which directory, what
-//! every file has to begin with.
+//! Checks of the repository itself, such as which crates may import which, which identifiers are
+//! confined to certain directories, and that every file begins with a module comment.
 //!
-//! Each check is a pure function from files to complaints. Its test runs it on the repository,
-//! where it must find nothing, and on a made-up offence, where it must find that: a check that
-//! cannot complain is none.
+//! Each check is a pure function from files to a list of complaints. Its test runs it on the
+//! repository, where it must find nothing. The test also runs it on a made-up violation, which
+//! proves that the check can fail.
 
 mod tidy {
     pub mod manifest;
@@ -17,7 +17,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use tidy::manifest::{Manifest, workspace_dependencies};
 use tidy::source::{File, code, names, repository, top_dirs};
 
-/// Crates, their directories and their floors. A crate uses what stands on lower floors only.
+/// The name, directory and floor (dependency layer) of each crate. A crate may use only crates on
+/// lower floors.
 const FLOORS: &[(&str, &str, u8)] = &[
     ("saltern-wire", "pubsub/wire", 1),
     ("saltern-config-loader", "pubsub/config-loader", 2),
@@ -51,10 +52,12 @@ const FLOORS: &[(&str, &str, u8)] = &[
     ("saltern-jepsen", "jepsen", 11),
 ];
 
-/// The directories at the top. There is no seventh: a new concern goes where its owner is.
+/// The top-level directories of the repository. The list is fixed: new code goes into the directory
+/// of the component that owns it.
 const DIRS: [&str; 6] = ["cluster", "jepsen", "minion", "ops", "pubsub", "store"];
 
-/// Words of code and the only paths that may know them.
+/// Identifiers that are confined to certain paths, each with the path prefixes where code may use
+/// it.
 const CONFINED: [(&str, &[&str]); 6] = [
     ("openraft", &["cluster/consensus/src/raft/", "jepsen/"]),
     ("rocksdb", &["store/src/kv/rocks.rs", "store/tests/", "jepsen/"]),
@@ -65,14 +68,15 @@ const CONFINED: [(&str, &[&str]); 6] = [
     ("PreEscaped", &["ops/lab/src/markup.rs"]),
 ];
 
-/// Third-party crates and the only crates of ours that may depend on them.
+/// Third-party crates, each with the only workspace crates that may depend on it.
 const CONFINED_DEPENDENCIES: [(&str, &[&str]); 3] = [
     ("openraft", &["saltern-consensus"]),
     ("rocksdb", &["saltern-store", "saltern-jepsen"]),
     ("zeromq", &["saltern-pubsub"]),
 ];
 
-/// Programs that stay small, and what they must not link even through other crates of ours.
+/// Workspace crates that must stay small, each with the crates that it must not link, even through
+/// other workspace crates.
 const UNLINKED: [(&str, &[&str]); 4] = [
     ("saltern-wire", &["tokio", "socket2", "getrandom", "openraft", "rocksdb", "zeromq"]),
     ("saltern-minion", &["openraft", "rocksdb"]),
@@ -80,12 +84,12 @@ const UNLINKED: [(&str, &[&str]); 4] = [
     ("saltern-cluster", &["saltern-minion", "saltern-modules", "saltern-client"]),
 ];
 
-/// Asserts that `complaints` has none.
+/// Asserts that a check found no violations.
 fn clean(complaints: Vec<String>) {
     assert!(complaints.is_empty(), "the repository is untidy:\n  {}", complaints.join("\n  "));
 }
 
-/// Asserts that a check noticed: one complaint, with these words in it.
+/// Asserts that a check made exactly one complaint, and that it contains all these `words`.
 fn noticed(complaints: &[String], words: &[&str]) {
     assert_eq!(complaints.len(), 1, "expected exactly one complaint: {complaints:#?}");
     assert!(
@@ -95,6 +99,7 @@ fn noticed(complaints: &[String], words: &[&str]) {
     );
 }
 
+/// Returns the parsed `Cargo.toml` of each workspace crate among `files`, by crate name.
 fn manifests(files: &[File]) -> BTreeMap<String, Manifest> {
     let own = FLOORS.iter().filter_map(|(name, dir, _)| {
         let path = format!("{dir}/Cargo.toml");
@@ -104,7 +109,8 @@ fn manifests(files: &[File]) -> BTreeMap<String, Manifest> {
     own.collect()
 }
 
-/// The crate that a path belongs to: the longest directory that holds it.
+/// Returns the name and floor (dependency layer) of the crate that contains `path`. If crates are
+/// nested, the innermost wins.
 fn owner(path: &str) -> Option<(&'static str, u8)> {
     let inside = FLOORS
         .iter()
@@ -112,42 +118,50 @@ fn owner(path: &str) -> Option<(&'static str, u8)> {
     inside.max_by_key(|(_, dir, _)| dir.len()).map(|(name, _, floor)| (*name, *floor))
 }
 
-/// Imports that go up or sideways, in manifests and in code.
+/// Returns a complaint for each use of a workspace crate on the same or a higher floor (dependency
+/// layer), in manifests and in code.
 fn upward_imports(files: &[File]) -> Vec<String> {
     let mut complaints = Vec::new();
-    let mut judge = |place: String, name: &str, floor: u8, used: &str| {
-        let Some((_, _, its)) = FLOORS.iter().find(|(known, _, _)| *known == used) else {
-            return complaints
-                .push(format!("{place}: {used} is no crate of this workspace; name it in FLOORS"));
+
+    // Checks one use of the crate `used` by the crate `name`, which is on `floor`.
+    let mut check_use = |location: String, name: &str, floor: u8, used: &str| {
+        let Some((_, _, used_floor)) = FLOORS.iter().find(|(known, _, _)| *known == used) else {
+            complaints.push(format!(
+                "{location}: {used} is no crate of this workspace; name it in FLOORS"
+            ));
+            return;
         };
 
-        if used != name && *its >= floor {
+        if used != name && *used_floor >= floor {
             complaints.push(format!(
-                "{place}: {name} (floor {floor}) uses {used} (floor {its}); \
+                "{location}: {name} (floor {floor}) uses {used} (floor {used_floor}); \
                  only lower floors may be used"
             ));
         }
     };
 
+    // Check the dependencies in each manifest.
     for (name, manifest) in manifests(files) {
         let floor = FLOORS.iter().find(|(known, _, _)| *known == name).map_or(0, |found| found.2);
         for used in manifest.all().filter(|used| used.starts_with("saltern-")) {
-            judge(manifest.path.clone(), &name, floor, used);
+            check_use(manifest.path.clone(), &name, floor, used);
         }
     }
 
+    // Check each `saltern_…` crate that the code names.
     for file in files.iter().filter(|file| file.is_rust()) {
         let Some((name, floor)) = owner(&file.path) else { continue };
         let code = code(&file.text);
-        for (at, line) in code.lines().enumerate() {
+        for (line_index, line) in code.lines().enumerate() {
             for word in line
                 .split(|c: char| !tidy::source::is_word(c))
                 .filter(|word| word.starts_with("saltern_"))
             {
-                // Names of metrics and of fields are texts and fields: only a path is an import.
+                // Only a path or a `use` is an import. Other such words are names of metrics or
+                // fields.
                 if line.contains(&format!("{word}::")) || line.contains(&format!("use {word}")) {
-                    judge(
-                        format!("{}:{}", file.path, at + 1),
+                    check_use(
+                        format!("{}:{}", file.path, line_index + 1),
                         name,
                         floor,
                         &word.replace('_', "-"),
@@ -175,29 +189,35 @@ fn no_crate_imports_upward() {
     clean(upward_imports(&[down]));
 }
 
-/// Confined words in code outside their directories.
+/// Returns a complaint for each confined identifier in code outside its allowed paths, and for each
+/// confined dependency in the manifest of another crate.
 fn strayed_words(files: &[File]) -> Vec<String> {
     let mut complaints = Vec::new();
     for file in files.iter().filter(|file| file.is_rust()) {
         let code = code(&file.text);
-        for (word, homes) in CONFINED {
-            if homes.iter().any(|home| file.path.starts_with(home)) {
+        for (word, allowed) in CONFINED {
+            if allowed.iter().any(|home| file.path.starts_with(home)) {
                 continue;
             }
-            let strayed = code.lines().enumerate().filter(|(_, line)| names(line, word));
-            complaints.extend(strayed.map(|(at, _)| {
-                format!("{}:{}: `{word}` is named only in {}", file.path, at + 1, homes.join(", "))
+            let offending_lines = code.lines().enumerate().filter(|(_, line)| names(line, word));
+            complaints.extend(offending_lines.map(|(line_index, _)| {
+                format!(
+                    "{}:{}: `{word}` is named only in {}",
+                    file.path,
+                    line_index + 1,
+                    allowed.join(", ")
+                )
             }));
         }
     }
 
     for (name, manifest) in manifests(files) {
-        for (dependency, homes) in CONFINED_DEPENDENCIES {
-            if !homes.contains(&name.as_str()) && manifest.all().any(|used| used == dependency) {
+        for (dependency, allowed) in CONFINED_DEPENDENCIES {
+            if !allowed.contains(&name.as_str()) && manifest.all().any(|used| used == dependency) {
                 complaints.push(format!(
                     "{}: only {} may depend on {dependency}",
                     manifest.path,
-                    homes.join(", ")
+                    allowed.join(", ")
                 ));
             }
         }
@@ -209,6 +229,7 @@ fn strayed_words(files: &[File]) -> Vec<String> {
 #[test]
 fn confined_words_stay_at_home() {
     clean(strayed_words(&repository()));
+
     let raft = File::made_up(
         "cluster/consensus/src/handle/mod.rs",
         "//! By openraft.\nfn f() { openraft::new(); }\n",
@@ -217,14 +238,18 @@ fn confined_words_stay_at_home() {
         &strayed_words(&[raft]),
         &["cluster/consensus/src/handle/mod.rs:2", "openraft", "cluster/consensus/src/raft/"],
     );
+
     let clock =
         File::made_up("minion/src/agent.rs", "//! x\nlet now = tokio::time::Instant::now();\n");
     noticed(&strayed_words(&[clock]), &["minion/src/agent.rs:2", "pubsub/src/clock.rs"]);
+
+    // Comments and string literals may mention the identifiers.
     let prose = File::made_up(
         "ops/cli/src/a.rs",
         "//! x\n// ZeroMQ, by zeromq, asks Instant::now()\nlet a = \"rocksdb\";\n",
     );
     clean(strayed_words(&[prose]));
+
     let manifest =
         File::made_up("ops/cli/Cargo.toml", "[dev-dependencies]\nrocksdb.workspace = true\n");
     noticed(&strayed_words(&[manifest]), &["ops/cli/Cargo.toml", "rocksdb"]);
@@ -237,24 +262,25 @@ fn the_web_ui_cannot_bypass_escaping() {
     noticed(&strayed_words(&[page]), &["dashboard/jobs.rs:2", "PreEscaped"]);
 }
 
-/// Programs that would link what they must not, directly or through our own crates.
+/// Returns a complaint for each crate in [`FORBIDDEN_LINKS`] that links a forbidden crate, directly
+/// or through other workspace crates.
 fn linked_against_the_rule(files: &[File]) -> Vec<String> {
     let manifests = manifests(files);
     let mut complaints = Vec::new();
-    for (program, unlinked) in UNLINKED {
+    for (program, forbidden) in UNLINKED {
         let mut reached = BTreeSet::from([program]);
-        let mut open = vec![program];
-        while let Some(name) = open.pop() {
+        let mut to_visit = vec![program];
+        while let Some(name) = to_visit.pop() {
             let Some(manifest) = manifests.get(name) else { continue };
             for used in &manifest.dependencies {
                 if reached.insert(used.as_str()) {
-                    open.push(used.as_str());
+                    to_visit.push(used.as_str());
                 }
             }
         }
 
-        let wrong = unlinked.iter().filter(|name| reached.contains(**name));
-        complaints.extend(wrong.map(|name| {
+        let linked = forbidden.iter().filter(|name| reached.contains(**name));
+        complaints.extend(linked.map(|name| {
             format!("{program} links {name}, directly or through another crate of ours")
         }));
     }
@@ -273,17 +299,17 @@ fn small_programs_stay_small() {
     noticed(&linked_against_the_rule(&[ops, store]), &["saltern-cli", "rocksdb"]);
 }
 
-/// Sources that do not say at their head what they are.
+/// Returns a complaint for each Rust file that does not begin with a `//!` module comment.
 fn headless(files: &[File]) -> Vec<String> {
-    let head = |file: &&File| {
+    let lacks_comment = |file: &&File| {
         let first = file.text.lines().next().unwrap_or_default();
         first
             .strip_prefix("//! ")
-            .is_none_or(|head| head.trim().is_empty() || head.trim() == "Placeholder.")
+            .is_none_or(|text| text.trim().is_empty() || text.trim() == "Placeholder.")
     };
 
-    let headless = files.iter().filter(|file| file.is_rust()).filter(head);
-    headless
+    let offenders = files.iter().filter(|file| file.is_rust()).filter(lacks_comment);
+    offenders
         .map(|file| {
             format!(
                 "{}: begin with `//! ` and what the file is, its invariants, what it refuses",
@@ -303,27 +329,27 @@ fn every_file_says_what_it_is() {
     );
 }
 
-/// Work that was put off: macros and attributes in code, marks in any text.
+/// Returns a complaint for each sign of postponed work: a to-do marker in any text, or a
+/// placeholder macro or ignored test in code.
 fn postponed(files: &[File]) -> Vec<String> {
-    // Put together here, so that this file does not complain about itself.
+    // The markers are concatenated so that this file does not match them itself.
     let marks = [concat!("FIX", "ME"), concat!("XX", "X"), concat!("TO", "DO")];
     let calls = ["todo!(", "unimplemented!(", "#[ignore"];
     let mut complaints = Vec::new();
     for file in files.iter().filter(|file| file.path != "Cargo.lock") {
-        let marked = file
-            .lines()
-            .filter_map(|(at, line)| Some((at, marks.iter().find(|mark| names(line, mark))?)));
-        complaints.extend(
-            marked
-                .map(|(at, mark)| format!("{}:{at}: `{mark}`: do it, or leave it out", file.path)),
-        );
+        let marked = file.lines().filter_map(|(line_number, line)| {
+            Some((line_number, marks.iter().find(|mark| names(line, mark))?))
+        });
+        complaints.extend(marked.map(|(line_number, mark)| {
+            format!("{}:{line_number}: `{mark}`: do it, or leave it out", file.path)
+        }));
 
         if file.is_rust() {
             let code = code(&file.text);
-            for (at, line) in code.lines().enumerate() {
+            for (line_number, line) in code.lines().enumerate() {
                 let found = calls.iter().filter(|call| line.contains(**call));
                 complaints.extend(found.map(|call| {
-                    format!("{}:{}: `{call}`: do it, or leave it out", file.path, at + 1)
+                    format!("{}:{}: `{call}`: do it, or leave it out", file.path, line_number + 1)
                 }));
             }
         }
@@ -357,7 +383,8 @@ fn there_are_six_dirs() {
     );
 }
 
-/// Paths that exist on one machine only.
+/// Returns a complaint for each absolute path that exists only on one developer's machine, such as
+/// a home directory.
 fn private_paths(files: &[File]) -> Vec<String> {
     let private = [
         concat!("/ro", "ot/"),
@@ -369,7 +396,8 @@ fn private_paths(files: &[File]) -> Vec<String> {
     let mut complaints = Vec::new();
     for file in files {
         for (at, line) in file.lines() {
-            let stands = |path: &&&str| {
+            // A match counts only at the start of a path, not as a component of a longer one.
+            let starts_a_path = |path: &&&str| {
                 line.match_indices(**path).any(|(at, _)| {
                     !line[..at]
                         .chars()
@@ -378,7 +406,7 @@ fn private_paths(files: &[File]) -> Vec<String> {
                 })
             };
 
-            let found = private.iter().filter(stands);
+            let found = private.iter().filter(starts_a_path);
             complaints
                 .extend(found.map(|path| {
                     format!("{}:{at}: `{path}` exists on one machine only", file.path)
@@ -397,20 +425,25 @@ fn no_path_of_one_machine() {
     clean(private_paths(&file(concat!("cd \"$directory/wo", "rk/a\"\n"))));
 }
 
-/// Dependencies that CONTRIBUTING does not account for, rows that account for nothing, entries that
-/// no crate uses, and versions that stand outside the workspace's table.
+/// Returns a complaint for each mismatch between the workspace's dependencies and the table in
+/// CONTRIBUTING.md: a dependency without a complete row, or a row without a dependency. Also
+/// complains about dependencies that no crate uses, and versions that are set outside the root
+/// `Cargo.toml`.
 fn unaccounted(files: &[File]) -> Vec<String> {
     let text = |path: &str| {
         files.iter().find(|file| file.path == path).map_or("", |file| file.text.as_str())
     };
     let declared = workspace_dependencies(text("Cargo.toml"));
+
+    // Read the table: each crate's name, and whether its licence and reason are filled in.
     let rows = text("CONTRIBUTING.md").lines().filter_map(|line| {
         let cells: Vec<&str> = line.strip_prefix("| `")?.split('|').map(str::trim).collect();
-        let full = cells.len() >= 3 && cells[1..3].iter().all(|cell| !cell.is_empty());
-        Some((cells.first()?.trim_end_matches('`').to_owned(), full))
+        let is_complete = cells.len() >= 3 && cells[1..3].iter().all(|cell| !cell.is_empty());
+        Some((cells.first()?.trim_end_matches('`').to_owned(), is_complete))
     });
     let rows: BTreeMap<String, bool> = rows.collect();
 
+    // Every third-party dependency needs a complete row and a crate that uses it.
     let manifests = manifests(files);
     let used: BTreeSet<&str> = manifests.values().flat_map(Manifest::all).collect();
     let mut complaints = Vec::new();
@@ -425,14 +458,16 @@ fn unaccounted(files: &[File]) -> Vec<String> {
         }
     }
 
+    // Every row needs a dependency.
     let stale = rows.keys().filter(|name| !declared.contains(*name));
     complaints.extend(stale.map(|name| {
         format!("CONTRIBUTING.md: `{name}` is no dependency of the workspace (any more)")
     }));
 
+    // Crates must take their versions from the workspace.
     for manifest in manifests.values() {
-        let own = manifest.unshared.iter();
-        complaints.extend(own.map(|line| {
+        let own_versions = manifest.unshared.iter();
+        complaints.extend(own_versions.map(|line| {
             format!(
                 "{}:{line}: versions stand in the root Cargo.toml: write `.workspace`",
                 manifest.path
@@ -454,32 +489,36 @@ fn every_dependency_is_accounted_for() {
     let good = File::made_up("CONTRIBUTING.md", "| `hex` | MIT | Keys in hexadecimal |\n");
     clean(unaccounted(&[root.clone(), user.clone(), good.clone()]));
     noticed(&unaccounted(&[root.clone(), user.clone()]), &["hex", "CONTRIBUTING.md"]);
-    let hollow = File::made_up("CONTRIBUTING.md", "| `hex` | MIT | |\n");
-    noticed(&unaccounted(&[root.clone(), user.clone(), hollow]), &["hex", "CONTRIBUTING.md"]);
+    let without_reason = File::made_up("CONTRIBUTING.md", "| `hex` | MIT | |\n");
+    noticed(
+        &unaccounted(&[root.clone(), user.clone(), without_reason]),
+        &["hex", "CONTRIBUTING.md"],
+    );
     noticed(&unaccounted(&[root.clone(), good.clone()]), &["no crate uses hex"]);
-    let fixed = File::made_up("store/Cargo.toml", "[dependencies]\nhex = \"0.4\"\n");
-    noticed(&unaccounted(&[root, fixed, good]), &["store/Cargo.toml:2"]);
+    let own_version = File::made_up("store/Cargo.toml", "[dependencies]\nhex = \"0.4\"\n");
+    noticed(&unaccounted(&[root, own_version, good]), &["store/Cargo.toml:2"]);
 }
 
-/// Two records with one kind byte: one could be read as the other.
+/// Returns a complaint for each record type that reuses the `KIND` byte of another. One such record
+/// could be decoded as the other.
 fn shared_kinds(files: &[File]) -> Vec<String> {
     let mut known: BTreeMap<u8, String> = BTreeMap::new();
     let mut complaints = Vec::new();
     for file in files.iter().filter(|file| file.is_rust() && file.path.contains("src/")) {
         let code = code(&file.text);
-        for (at, line) in code.lines().enumerate() {
+        for (line_index, line) in code.lines().enumerate() {
             let number = line
                 .trim()
                 .strip_prefix("const KIND: u8 = ")
                 .and_then(|rest| rest.trim_end_matches(';').parse().ok());
 
-            // From 250 on they belong to unit tests, whose records are not kept.
+            // Kinds from 250 upward belong to unit tests, whose records are never stored.
             let Some(number) = number.filter(|number| *number < 250) else { continue };
-            let place = format!("{}:{}", file.path, at + 1);
+            let location = format!("{}:{}", file.path, line_index + 1);
             match known.get(&number) {
                 Some(other) => complaints
-                    .push(format!("{place}: kind {number} belongs to the record at {other}")),
-                None => drop(known.insert(number, place)),
+                    .push(format!("{location}: kind {number} belongs to the record at {other}")),
+                None => drop(known.insert(number, location)),
             }
         }
     }
@@ -498,10 +537,11 @@ fn every_kind_of_record_has_its_own_number() {
     noticed(&shared_kinds(&[one, two]), &["store/src/b.rs:2", "store/src/a.rs:2", "kind 60"]);
 }
 
-/// Scripts that cannot be run.
+/// Returns a complaint for each script that has a shebang line but is not executable.
 fn lame_scripts(files: &[File]) -> Vec<String> {
-    let lame = files.iter().filter(|file| file.text.starts_with("#!/") && !file.executable);
-    lame.map(|file| format!("{}: a script that is not executable; chmod +x it", file.path))
+    let scripts = files.iter().filter(|file| file.text.starts_with("#!/") && !file.executable);
+    scripts
+        .map(|file| format!("{}: a script that is not executable; chmod +x it", file.path))
         .collect()
 }
 
@@ -517,7 +557,7 @@ fn every_script_is_executable() {
     noticed(&lame_scripts(&[File::made_up("ops/x", "#!/usr/bin/env bash\n")]), &["ops/x"]);
 }
 
-/// Links in prose to files that are not there.
+/// Returns a complaint for each relative link in a Markdown file whose target does not exist.
 fn dead_links(files: &[File]) -> Vec<String> {
     let known: BTreeSet<&str> = files.iter().map(|file| file.path.as_str()).collect();
     let exists = |path: &str| {
@@ -526,13 +566,14 @@ fn dead_links(files: &[File]) -> Vec<String> {
     let mut complaints = Vec::new();
     for file in files.iter().filter(|file| file.path.ends_with(".md")) {
         let dir = file.path.rsplit_once('/').map_or("", |(dir, _)| dir);
-        for (at, line) in file.lines() {
+        for (line_number, line) in file.lines() {
             for target in line.split("](").skip(1).filter_map(|rest| rest.split(')').next()) {
                 let target = target.split('#').next().unwrap_or_default().trim_end_matches('/');
                 if target.is_empty() || target.contains("://") {
                     continue;
                 }
 
+                // Resolve the target relative to the directory of the linking file.
                 let mut parts: Vec<&str> = dir.split_terminator('/').collect();
                 for part in target.split('/') {
                     if part == ".." {
@@ -544,8 +585,10 @@ fn dead_links(files: &[File]) -> Vec<String> {
 
                 let path = parts.join("/");
                 if !exists(&path) {
-                    complaints
-                        .push(format!("{}:{at}: the link to {target} leads nowhere", file.path));
+                    complaints.push(format!(
+                        "{}:{line_number}: the link to {target} leads nowhere",
+                        file.path
+                    ));
                 }
             }
         }
@@ -554,7 +597,8 @@ fn dead_links(files: &[File]) -> Vec<String> {
     complaints
 }
 
-/// Files and directories that the documents name in backquotes and that are not there.
+/// Returns a complaint for each repository path that one of the main documents names in backquotes
+/// and that does not exist.
 fn phantom_paths(files: &[File]) -> Vec<String> {
     let exists = |path: &str| {
         files.iter().any(|file| file.path == path || file.path.starts_with(&format!("{path}/")))
@@ -564,13 +608,14 @@ fn phantom_paths(files: &[File]) -> Vec<String> {
         ["README.md", "ARCHITECTURE.md", "CONTRIBUTING.md", "jepsen/PROMISES.md"]
             .contains(&&*file.path)
     }) {
-        for (at, line) in file.lines() {
+        for (line_number, line) in file.lines() {
             for word in line.split('`').skip(1).step_by(2) {
                 let path = word.trim_end_matches('/');
-                let plain = path.chars().all(|c| tidy::source::is_word(c) || "./-".contains(c));
-                let ours = DIRS.iter().any(|dir| path.starts_with(&format!("{dir}/")));
-                if plain && ours && !exists(path) {
-                    complaints.push(format!("{}:{at}: there is no {path}", file.path));
+                let is_plain_path =
+                    path.chars().all(|c| tidy::source::is_word(c) || "./-".contains(c));
+                let is_in_repository = DIRS.iter().any(|dir| path.starts_with(&format!("{dir}/")));
+                if is_plain_path && is_in_repository && !exists(path) {
+                    complaints.push(format!("{}:{line_number}: there is no {path}", file.path));
                 }
             }
         }

@@ -1,18 +1,19 @@
-//! What happened, one line of JSON for every operation, in the order in which they ended. One form
-//! for the mixes and the simulation.
+//! The history of a test run: one line of JSON for each operation, in the order of completion. Runs
+//! on real processes and the simulation use the same format.
 //!
 //! ```text
 //!   {"p": process, "f": what, "k": about what, "v": argument, "v2": second argument, "r": observed,
 //!    "ok": true|false, "ver": revision, "t0": ns, "t1": ns or -1}
 //! ```
 //!
-//! `t1 = -1` marks an operation whose outcome the client never learned. Times count from the
-//! beginning of the run on one monotonic clock (the machine's, or the simulated one), so they
-//! compare. Nothing else in a line is of the machine that wrote it.
+//! `t1 = -1` marks an operation whose outcome the client never learned. All times are measured from
+//! the start of the run on one monotonic clock (the machine's or the simulated one), so they can be
+//! compared. Nothing else in a line depends on the machine that wrote it.
 //!
-//! The same as Jepsen's EDN, for third-party tools: [`edn`].
+//! The [`edn`] module converts a history to Jepsen's EDN format, for third-party tools.
 //!
-//! **It refuses** to guess: what was not heard stays unknown, and the checker decides what follows.
+//! A history never guesses. An operation without a response stays unknown, and the checker decides
+//! what follows from that.
 
 pub mod edn;
 mod op;
@@ -28,49 +29,52 @@ use std::io::Write;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The end time of an operation that got no answer.
+/// The end time recorded for an operation that never got a response.
 pub const NEVER: i64 = -1;
 
-/// One line.
+/// One operation of a test run, with its outcome and timing. It is one line of the history.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Operation<D = Op> {
-    /// Who did it: a client, a master for a final read, `nemesis`, `disk`.
+    /// The actor that performed the operation: a client, `nemesis`, `disk`, or the name of a master
+    /// for a final read.
     #[serde(rename = "p")]
     pub process: String,
-    /// What was done.
+    /// The kind of operation, with its arguments and its result.
     #[serde(flatten)]
     pub op: D,
-    /// Whether it was carried out. False with an end is a refusal, false without one is unknown.
+    /// Whether the operation succeeded. If false, the operation was refused if it has an end time,
+    /// and its outcome is unknown if it has none.
     pub ok: bool,
-    /// The revision of the answer, 0 where there is none.
+    /// The revision (log index) in the response, or 0 if there was none.
     #[serde(rename = "ver")]
     pub revision: u64,
-    /// Nanoseconds at the beginning.
+    /// The start time, in nanoseconds since the start of the run.
     #[serde(rename = "t0")]
     pub begun_ns: u64,
-    /// Nanoseconds at the end, or [`NEVER`].
+    /// The end time, in nanoseconds since the start of the run, or [`NEVER`] if no response
+    /// arrived.
     #[serde(rename = "t1")]
     pub ended_ns: i64,
 }
 
 impl<D> Operation<D> {
-    /// The end time, if the client got an answer.
+    /// Returns the end time in nanoseconds, or `None` if the client got no response.
     pub fn ended(&self) -> Option<u64> {
         u64::try_from(self.ended_ns).ok()
     }
 
-    /// Whether it was refused: heard of, and not carried out.
+    /// Returns whether the client got a response that refused the operation.
     pub fn is_refused(&self) -> bool {
         !self.ok && self.ended_ns != NEVER
     }
 
-    /// Whether the client never learned the outcome.
+    /// Returns whether the client never learned the outcome of the operation.
     pub fn is_unknown(&self) -> bool {
         !self.ok && self.ended_ns == NEVER
     }
 }
 
-/// A history that is being written. Clones write the same one.
+/// A recorder for the operations of a test run. All clones append to the same history.
 #[derive(Debug, Clone)]
 pub struct History<D = Op> {
     operations: Arc<Mutex<Vec<Operation<D>>>>,
@@ -82,18 +86,19 @@ impl<D> Default for History<D> {
     }
 }
 
-/// A point in time as it stands in a history.
+/// Converts a time since the start of the run to nanoseconds, the unit of a history.
 pub fn nanos(time: Duration) -> u64 {
     cast::nanos(time)
 }
 
 impl<D: Clone> History<D> {
-    /// Adds a line.
+    /// Appends an operation to the history.
     pub fn push(&self, operation: Operation<D>) {
         self.operations.lock().push(operation);
     }
 
-    /// Adds something that happened at one moment and needs no answer.
+    /// Records an instantaneous, successful operation at time `at`, with the revision that it
+    /// observed.
     pub fn note(&self, process: impl Into<String>, op: D, revision: u64, at: Duration) {
         let begun_ns = nanos(at);
         let ended_ns = cast::saturating::<i64>(begun_ns);
@@ -107,25 +112,28 @@ impl<D: Clone> History<D> {
         });
     }
 
-    /// Adds something that was to happen at one moment, and whether it did.
+    /// Records an instantaneous operation without a revision at time `at`. `ok` is whether it
+    /// succeeded.
     pub fn mark(&self, process: impl Into<String>, op: D, ok: bool, at: Duration) {
         let begun_ns = nanos(at);
         let ended_ns = cast::saturating::<i64>(begun_ns);
         self.push(Operation { process: process.into(), op, ok, revision: 0, begun_ns, ended_ns });
     }
 
-    /// The lines behind the first `from`.
+    /// Returns a copy of all operations except the first `from`.
     pub fn since(&self, from: usize) -> Vec<Operation<D>> {
         self.operations.lock().get(from..).map(<[_]>::to_vec).unwrap_or_default()
     }
 
-    /// All lines so far.
+    /// Returns a copy of all operations recorded so far.
     pub fn operations(&self) -> Vec<Operation<D>> {
         self.operations.lock().clone()
     }
 }
 
-/// Writes JSON lines.
+/// Writes each operation to `out` as one line of JSON.
+///
+/// Fails if `out` cannot be written or an operation cannot be serialized.
 pub fn write<D: Serialize>(
     operations: &[Operation<D>],
     out: &mut impl Write,
@@ -137,16 +145,18 @@ pub fn write<D: Serialize>(
     Ok(())
 }
 
-/// The lines as bytes.
+/// Serializes the operations as JSON lines.
 pub fn to_bytes<D: Serialize>(operations: &[Operation<D>]) -> Vec<u8> {
     let mut bytes = Vec::new();
-    // Writing into memory cannot fail, and every key of every map here is text.
+    // Writing to memory cannot fail, and all map keys in an operation are strings.
     let written = write(operations, &mut bytes);
     debug_assert!(written.is_ok(), "{written:?}");
     bytes
 }
 
-/// Reads JSON lines.
+/// Parses a history from JSON lines, skipping empty lines.
+///
+/// Fails if a line is not a valid operation.
 pub fn read<D: DeserializeOwned>(text: &str) -> Result<Vec<Operation<D>>, serde_json::Error> {
     text.lines().filter(|line| !line.trim().is_empty()).map(serde_json::from_str).collect()
 }
@@ -169,6 +179,7 @@ mod tests {
 
         let phase = Op::Phase { phase: "faults".into() };
         history.mark("nemesis", phase, true, Duration::from_nanos(7));
+
         let bytes = to_bytes(&history.operations());
         let text = String::from_utf8(bytes).expect("text");
         assert_eq!(

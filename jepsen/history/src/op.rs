@@ -1,309 +1,321 @@
-//! What an operation may be: one variant for each thing that clients, faults and the final reads of
-//! a run do.
+//! The kinds of operation in a history: one variant for each action of a client, each fault event,
+//! and each final read of a run.
 //!
-//! A variant's fields stand in the line under `k` (about what), `v` and `v2` (arguments) and `r`
-//! (what was observed), so that a third-party checker can read it without knowing Saltern.
+//! A variant's fields are serialized as `k` (the subject), `v` and `v2` (the arguments) and `r`
+//! (the observed result). A third-party checker can therefore read a history without knowing
+//! Saltern.
 
 use crate::overlap::Execution;
 use saltern_wire::Value;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What an operation did.
+/// The kind of an operation in a test history, with its arguments and its observed result.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "f", rename_all = "snake_case")]
 pub enum Op {
-    /// A client submitted a job, under one request id, with as many attempts as it took.
+    /// A client submitted a job. All retries use the same request id and count as one operation.
     Submit {
-        /// Names the submission; the job leaves it on the disk of every minion that starts it.
+        /// The unique name of the submission. The job writes it to the disk of every minion that
+        /// starts the job.
         #[serde(rename = "k")]
         token: String,
-        /// What the job is.
+        /// The job that was submitted.
         #[serde(rename = "v")]
         job: JobAsked,
-        /// The jid, if an attempt was answered.
+        /// The job id, or `None` if no attempt returned one.
         #[serde(rename = "r")]
         jid: Option<String>,
     },
-    /// A client decided on a key.
+    /// A client accepted, rejected or deleted a minion's key.
     Decide {
-        /// The minion.
+        /// The id of the minion that owns the key.
         #[serde(rename = "k")]
         minion: String,
-        /// `accept`, `reject` or `delete`.
+        /// The decision: `accept`, `reject` or `delete`.
         #[serde(rename = "v")]
         decision: String,
-        /// Whether the key changed; false if the decision found nothing to decide.
+        /// Whether the key's state changed. False if there was no key to which the decision
+        /// applied.
         #[serde(rename = "r")]
         changed: bool,
     },
-    /// A client made a minion report a value to the mine. Carried out: a master said that it is
-    /// committed.
+    /// A client made a minion send a value to the mine. The operation succeeded if a master
+    /// confirmed that the value is committed.
     MineSend {
-        /// The minion.
+        /// The id of the minion that sent the value.
         #[serde(rename = "k")]
         minion: String,
-        /// The value; it rises with every send.
+        /// The value sent. It increases with every send.
         #[serde(rename = "v")]
         counter: u64,
     },
-    /// A consistent read of one job.
+    /// A consistent (linearizable) read of one job.
     ReadJob {
-        /// The job.
+        /// The id of the job that was read.
         #[serde(rename = "k")]
         jid: String,
-        /// What was there; nothing if the master does not know it.
+        /// The job as the master returned it, or `None` if the master has no such job.
         #[serde(rename = "r")]
         job: Option<JobSeen>,
     },
-    /// A consistent read of the keys: minion to state.
+    /// A consistent (linearizable) read of the states of all minion keys.
     ReadKeys {
-        /// What was there.
+        /// The state of each key, by minion id.
         #[serde(rename = "r")]
         keys: BTreeMap<String, String>,
     },
     /// A read of one minion's value in the mine.
     ReadMine {
-        /// The minion.
+        /// The id of the minion whose value was read.
         #[serde(rename = "k")]
         minion: String,
-        /// Whether a majority confirmed it; otherwise it is as new as what this client has read
-        /// before.
+        /// Whether a majority confirmed the read. If not, the value is only guaranteed to be at
+        /// least as new as this client's earlier reads.
         #[serde(rename = "v")]
         consistent: bool,
-        /// What was there.
+        /// The value read, or `None` if the mine had none.
         #[serde(rename = "r")]
         counter: Option<u64>,
     },
-    /// A minion that never showed its key before showed it to a master. Carried out: it was told
-    /// how its key stands, which a master says only of a key that is committed. The set of keys
-    /// grows by it.
+    /// A new minion presented its key to a master for the first time, which adds the key to the set
+    /// of keys.
+    ///
+    /// The operation succeeded if the master replied with the key's state. A master only does so
+    /// once the key is committed.
     Enrol {
-        /// The minion.
+        /// The id of the new minion.
         #[serde(rename = "k")]
         minion: String,
-        /// The master that it asked.
+        /// The master that the minion connected to.
         #[serde(rename = "v")]
         master: String,
     },
-    /// A minion proved its key to a master and was told whether it may work.
+    /// A minion proved its key to a master, and the master replied whether the key is accepted.
     Authenticate {
-        /// The minion.
+        /// The id of the minion that authenticated.
         #[serde(rename = "k")]
         minion: String,
-        /// The master that it asked.
+        /// The master that the minion connected to.
         #[serde(rename = "v")]
         master: String,
-        /// Whether the master was cut off from a majority meanwhile: it may then let in whom it
-        /// knew last.
+        /// Whether the master was cut off from the majority during the operation. Such a master may
+        /// admit minions based on its last known key states.
         #[serde(rename = "v2")]
         apart: bool,
-        /// Whether the master took it for accepted.
+        /// Whether the master treated the key as accepted.
         #[serde(rename = "r")]
         accepted: bool,
     },
-    /// A client changed a register. Every register has one client that writes it, and its value
-    /// rises with every write.
+    /// A client wrote a register. Each register has a single writer, and its value increases with
+    /// every write.
     SetRegister {
-        /// Which.
+        /// The name of the register.
         #[serde(rename = "k")]
         register: String,
-        /// The value.
+        /// The value written.
         #[serde(rename = "v")]
         value: u64,
     },
     /// A read of all registers at one revision.
     ReadRegisters {
-        /// How.
+        /// The consistency level that the client requested.
         #[serde(rename = "v")]
         mode: ReadMode,
-        /// The revision that the client handed in, 0 for none.
+        /// The minimum revision that the client requested, or 0 for none.
         #[serde(rename = "v2")]
         at_least: u64,
-        /// Whether the master said that its answer may be old.
+        /// Whether the master marked its response as possibly stale.
         stale: bool,
-        /// Register to value.
+        /// The values read, by register name.
         #[serde(rename = "r")]
         values: BTreeMap<String, u64>,
     },
-    /// At the end: the registers as one master holds them.
+    /// A read of all registers from one master at the end of the run.
     FinalRegisters {
-        /// Register to value.
+        /// The master's values, by register name.
         #[serde(rename = "r")]
         values: BTreeMap<String, u64>,
     },
-    /// A client appended one element to several lists by one command: a job for several minions,
-    /// which takes its place among the jobs of each of them. All lists of a round begin empty.
+    /// A client appended one element to several lists atomically.
+    ///
+    /// A list is the sequence of jobs of one minion, and an append is one job that targets several
+    /// minions. All lists are empty at the start of a round.
     Append {
-        /// The round: lists of different rounds have nothing to do with each other.
+        /// The number of the round. Lists of different rounds are independent.
         #[serde(rename = "k")]
         round: u64,
-        /// The element; no other command of the round appends it.
+        /// The element appended. It is unique within the round.
         #[serde(rename = "v")]
         element: u64,
-        /// The lists.
+        /// The names of the lists that were appended to.
         #[serde(rename = "v2")]
         lists: BTreeSet<String>,
-        /// The jid, if an attempt was answered.
+        /// The id of the appending job, or `None` if no attempt returned one.
         #[serde(rename = "r")]
         jid: Option<String>,
     },
-    /// A consistent read of all lists of a round at one revision. A list that is not named is
-    /// empty.
+    /// A consistent read of all lists of a round at one revision. A list that is absent from the
+    /// result is empty.
     ReadLists {
-        /// The round.
+        /// The number of the round whose lists were read.
         #[serde(rename = "k")]
         round: u64,
-        /// List to elements, oldest first.
+        /// The elements of each list, oldest first, by list name.
         #[serde(rename = "r")]
         lists: BTreeMap<String, Vec<u64>>,
     },
-    /// At the end: the lists of a round as one master holds them.
+    /// A read of a round's lists from one master at the end of the run.
     FinalLists {
-        /// The round.
+        /// The number of the round whose lists were read.
         #[serde(rename = "k")]
         round: u64,
-        /// List to elements, oldest first.
+        /// The elements of each list, oldest first, by list name.
         #[serde(rename = "r")]
         lists: BTreeMap<String, Vec<u64>>,
     },
-    /// What one stream of events told of new jobs, from its beginning to its end.
+    /// The new-job events that one event stream delivered between opening and closing.
     Stream {
-        /// The master that told it.
+        /// The master that served the stream.
         #[serde(rename = "k")]
         master: String,
-        /// Whether it said that it left some out.
+        /// Whether the stream reported that it had dropped events.
         #[serde(rename = "v")]
         lagged: bool,
-        /// Revision and jid of each new job, in the order in which they were told.
+        /// The revision and jid of each new job, in the order of delivery.
         #[serde(rename = "r")]
         jobs: Vec<(u64, String)>,
     },
-    /// A minion of the swarm began to work through a master, or ceased to.
+    /// A minion of the swarm (the simulated fleet) attached to a master, or lost its master.
     Works {
-        /// The minion.
+        /// The id of the minion.
         #[serde(rename = "k")]
         minion: String,
-        /// The master; nothing if it works through none.
+        /// The minion's current master, or `None` if it has none.
         #[serde(rename = "r")]
         master: Option<String>,
     },
-    /// A master leads, as seen by the client that watches the masters.
+    /// The client that monitors the masters saw a master acting as leader.
     Leads {
-        /// Who.
+        /// The name of the leader.
         #[serde(rename = "k")]
         master: String,
-        /// In which term.
+        /// The Raft term in which the master leads.
         #[serde(rename = "v")]
         term: u64,
     },
-    /// A strike.
+    /// The nemesis injected a fault.
     Strike {
-        /// The strike, in words.
+        /// A description of the fault.
         #[serde(rename = "k")]
         strike: String,
-        /// Whose process died or was told of an error: what it had begun may be interrupted.
+        /// The processes that the fault killed or gave an error. Their work in progress may have
+        /// been interrupted.
         #[serde(rename = "v")]
         victims: BTreeSet<String>,
     },
-    /// A process was started again; not carried out if it did not come up.
+    /// A process was restarted. The operation failed if the process did not come up.
     Restart {
-        /// Which.
+        /// The name of the restarted master or minion.
         #[serde(rename = "k")]
         member: String,
-        /// What it said and how it ended, if it did not come up.
+        /// The output and exit status of the process, if it did not come up.
         #[serde(rename = "r")]
         cause: Option<String>,
     },
-    /// A master went on running on data that `saltern-master check` calls corrupt, and that it had
-    /// to read.
+    /// A master kept running although it had to read data that `saltern-master check` reports as
+    /// corrupt.
     RanCorrupt {
-        /// Which.
+        /// The name of the master.
         #[serde(rename = "k")]
         master: String,
-        /// What was done to its data, and what `check` says.
+        /// A description of the damage to the master's data, and the output of
+        /// `saltern-master check`.
         #[serde(rename = "r")]
         cause: String,
     },
     /// A phase of the run began.
     Phase {
-        /// Which.
+        /// The name of the phase.
         #[serde(rename = "k")]
         phase: String,
     },
-    /// At the end: how often a minion started a submission's job, as its disk shows.
+    /// The number of times that a minion started a job, read from the minion's disk at the end of
+    /// the run.
     Started {
-        /// The submission.
+        /// The unique name of the submission that created the job.
         #[serde(rename = "k")]
         token: String,
-        /// The minion.
+        /// The id of the minion.
         #[serde(rename = "v")]
         minion: String,
-        /// How often.
+        /// The number of times that the minion started the job.
         #[serde(rename = "r")]
         times: u64,
     },
-    /// At the end: when the minions ran a batched job, as they recorded it.
+    /// The periods in which minions ran a batched job, collected from their records at the end of
+    /// the run.
     BatchRan {
-        /// The submission.
+        /// The unique name of the submission that created the job.
         #[serde(rename = "k")]
         token: String,
         /// The size of the batch, in minions.
         #[serde(rename = "v")]
         size: u64,
-        /// One for each start.
+        /// One entry for each time that a minion started the job.
         #[serde(rename = "r")]
         executions: Vec<Execution>,
     },
-    /// At the end: one job as one master holds it.
+    /// A read of one job from one master at the end of the run.
     FinalJob {
-        /// The job.
+        /// The id of the job that was read.
         #[serde(rename = "k")]
         jid: String,
-        /// What the master holds; nothing if it does not know it.
+        /// The job as the master stores it, or `None` if the master has no such job.
         #[serde(rename = "r")]
         job: Option<JobSeen>,
     },
-    /// A directory was pushed whose files all hold one number.
+    /// A client pushed a directory in which every file contains the same number.
     Push {
-        /// The number.
+        /// The number in the files, which identifies the push.
         #[serde(rename = "k")]
         number: u64,
-        /// Its revision, if it was acknowledged.
+        /// The git commit of the push, or `None` if the push was not acknowledged.
         #[serde(rename = "r")]
         commit: Option<String>,
     },
-    /// A master served the revision of a push: to a client, or under its own name at the end.
+    /// A read of the files of one push from a master. The operation's process is a client during
+    /// the run, and the master's own name for a final read.
     ReadRevision {
-        /// Which push.
+        /// The number that identifies the push.
         #[serde(rename = "k")]
         number: u64,
-        /// What each file held.
+        /// The content of each file.
         #[serde(rename = "r")]
         found: Vec<String>,
     },
-    /// At the end: the keys as one master holds them.
+    /// A read of the states of all minion keys from one master at the end of the run.
     FinalKeys {
-        /// Minion to state.
+        /// The state of each key, by minion id.
         #[serde(rename = "r")]
         keys: BTreeMap<String, String>,
     },
-    /// At the end: the mine as one master holds it.
+    /// A read of the mine from one master at the end of the run.
     FinalMine {
-        /// Minion to value.
+        /// The mine's values, by minion id.
         #[serde(rename = "r")]
         counters: BTreeMap<String, u64>,
     },
 }
 
 impl Op {
-    /// What stands under `f` in its line.
+    /// Returns the name of the operation's kind, which is the `f` field of its JSON line.
     pub fn name(&self) -> String {
         let line = serde_json::to_value(self).unwrap_or_default();
         line.get("f").and_then(Value::as_str).unwrap_or_default().to_owned()
     }
 
-    /// Whether it asks for an entry of the log.
+    /// Returns whether the operation is a client write that proposes an entry to the Raft log.
     pub fn is_a_write(&self) -> bool {
         matches!(
             self,
@@ -316,7 +328,8 @@ impl Op {
         )
     }
 
-    /// Whether a client waits for it.
+    /// Returns whether the operation is a request whose response a workload client waits for.
+    /// Faults, observations, final reads and file operations are not.
     pub fn is_of_a_client(&self) -> bool {
         match self {
             Self::Submit { .. }
@@ -351,51 +364,52 @@ impl Op {
     }
 }
 
-/// How a read was asked for.
+/// The consistency level of a read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ReadMode {
-    /// A majority confirmed that nothing newer was acknowledged when it began.
+    /// A majority confirmed that the read includes every write acknowledged before it began.
     Consistent,
-    /// As new as the revision that the client handed in: what it wrote or saw before, at whichever
-    /// master.
+    /// The read is at least as new as the revision that the client passed in. That revision covers
+    /// the client's earlier reads and writes at any master.
     Session,
-    /// Whatever the master had applied.
+    /// The read returns the state that the master has applied, however old.
     Local,
 }
 
-/// A job as it was asked for.
+/// A job as a client submitted it, with the result that the client expects.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JobAsked {
-    /// Whether minions may run it again after a crash. Such a job leaves nothing on their disks.
+    /// Whether minions may run the job again after a crash. Such a job leaves no record on their
+    /// disks.
     pub pure: bool,
-    /// Whom it is for.
+    /// The ids of the targeted minions.
     pub minions: BTreeSet<String>,
-    /// The digest of what each of them has to return.
+    /// The digest of the value that every minion must return.
     pub expect: String,
-    /// How long minions may accept it, in milliseconds.
+    /// The time for which minions may accept the job, in milliseconds.
     pub ttl_ms: u64,
 }
 
-/// A job as one master shows it.
+/// A job as a client read it from one master.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JobSeen {
-    /// The submission that its arguments name.
+    /// The unique name of the submission, taken from the job's arguments.
     pub token: String,
-    /// Whom it is for.
+    /// The ids of the targeted minions.
     pub minions: BTreeSet<String>,
-    /// Whether the truth calls it done.
+    /// Whether the job is marked as done in the replicated state.
     pub done: bool,
-    /// Who returned: how it ended, and the digest of what it returned.
+    /// The status of each return and the digest of its value, by minion id.
     pub returns: BTreeMap<String, (String, String)>,
-    /// Who has not, and where it stands.
+    /// The id and the delivery status of each minion that has not returned.
     pub missing: Vec<(String, String)>,
 }
 
-/// A short digest of a returned value.
+/// Returns a short hash (16 hex digits) of a value that a minion returned.
 pub fn digest(value: &Value) -> String {
-    // Every key of a JSON value is text, so this cannot fail; an empty digest would match nothing
-    // anyway.
+    // All keys of a JSON value are strings, so this cannot fail. The fallback would match no real
+    // value anyway.
     let bytes = serde_json::to_vec(value).unwrap_or_default();
     hex::encode(&blake3::hash(&bytes).as_bytes()[..8])
 }

@@ -1,8 +1,7 @@
-//! P17: a batched job never runs on more minions at one time than its size allows.
+//! Checks promise P17: a batched job never runs on more minions at once than its batch size allows.
 //!
-//! The check uses only what the minions recorded when they started and finished the job. It does
-//! not believe what masters say about slots. The simulation and the runs on real processes both use
-//! it.
+//! The check uses only the start and end times that the minions recorded. It does not trust the
+//! masters' accounting of slots. Both the simulation and the runs on real processes use it.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -13,22 +12,23 @@ use std::fmt;
 /// nanoseconds, or line numbers of a file that all minions append to.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Execution {
-    /// The minion.
+    /// The id of the minion that ran the job.
     pub minion: String,
-    /// When the job started.
+    /// The time at which the job started on the minion.
     pub start: u64,
-    /// When the job finished, or the last time at which it is known to have been running.
+    /// The time at which the job finished, or the last time at which it is known to have been
+    /// running.
     pub end: u64,
 }
 
 /// A violation of P17: a job ran on more minions at one time than its batch's size allows.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Overlap {
-    /// The job.
+    /// The name of the batched job.
     pub job: String,
-    /// The size of its batch, in minions.
+    /// The job's batch size, in minions.
     pub size: u64,
-    /// The minions that ran it together, in the order in which they started.
+    /// The minions that ran the job at the same time, in the order in which they started.
     pub minions: Vec<String>,
 }
 
@@ -45,10 +45,10 @@ impl fmt::Display for Overlap {
 
 impl std::error::Error for Overlap {}
 
-/// Checks that at most `size` of the `executions` of `job` ran at one time, and returns the first
-/// overlap otherwise.
+/// Checks that at most `size` of the `executions` of `job` ran at the same time. An execution that
+/// starts exactly when another one ends does not overlap it.
 ///
-/// An execution that starts exactly when another one ends does not overlap it.
+/// Fails with the first overlap that exceeds `size`.
 pub fn check(job: &str, size: u64, executions: &[Execution]) -> Result<(), Overlap> {
     let mut by_start: Vec<&Execution> = executions.iter().collect();
     by_start.sort_by_key(|execution| (execution.start, execution.end));
@@ -71,7 +71,8 @@ pub fn check(job: &str, size: u64, executions: &[Execution]) -> Result<(), Overl
 mod tests {
     use super::*;
 
-    /// Returns the minions that overlap, which are named by their index in `spans`.
+    /// Checks executions with the given `(start, end)` spans against a batch size. Returns the
+    /// indexes of the spans in the first excessive overlap, or an empty list if there is none.
     fn overlapping(size: u64, spans: &[(u64, u64)]) -> Vec<String> {
         let execution = |(index, &(start, end)): (usize, &(u64, u64))| Execution {
             minion: index.to_string(),

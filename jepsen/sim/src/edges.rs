@@ -1,8 +1,8 @@
-//! The edges of one simulated machine: its clocks, its random bytes, its small files.
+//! The clocks, random source and disk of one simulated machine.
 //!
-//! **Invariants.** Time is turmoil's, random bytes come from the seed, and nothing here looks at
-//! the machine that runs the simulation. A disk belongs to the machine, not to its software: it
-//! outlives every crash.
+//! **Invariants.** Time comes from turmoil and random bytes come from the seed, so nothing depends
+//! on the host that runs the simulation. A disk belongs to the machine and not to its software, so
+//! it survives every crash.
 
 use parking_lot::{Mutex, MutexGuard};
 use rand::{Rng, SeedableRng};
@@ -17,28 +17,31 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// What the right clocks show when a simulation begins: 2026-11-23 00:00:00 UTC.
+/// The time on a correct wall clock when a simulation starts: 2026-11-23 00:00:00 UTC, in Unix
+/// microseconds.
 const WALL_MICROS_FIRST: u64 = 1_795_392_000_000_000;
 
-/// How long a disk takes to write out by itself what was never synced.
+/// The time after which a disk has written out unsynced changes by itself.
 const WRITE_BACK: Duration = Duration::from_secs(5);
 
-/// The wall clock of one machine, which may be wrong, step and drift. Clones are the same one; it
-/// outlives every boot.
+/// The wall clock of one simulated machine, which may be wrong, jump and drift. Clones share the
+/// same clock, and it survives reboots.
 #[derive(Debug, Clone, Default)]
 pub struct WallClock(Arc<Mutex<Wall>>);
 
+/// The error of a simulated wall clock, as an offset and a rate of drift.
 #[derive(Debug, Default)]
 struct Wall {
-    /// Microseconds by which it was ahead of the right ones at `since`.
+    /// The number of microseconds by which the clock was ahead at `since_micros`.
     ahead_micros: i64,
-    /// What it gains, in parts per thousand.
+    /// The rate at which the clock gains time, in parts per thousand.
     drift_permille: i64,
+    /// The simulated time at which the current drift began.
     since_micros: u64,
 }
 
 impl WallClock {
-    /// One that is ahead by so much.
+    /// Creates a clock that is `micros` microseconds ahead, or behind if negative.
     pub fn ahead(micros: i64) -> Self {
         Self(Arc::new(Mutex::new(Wall { ahead_micros: micros, ..Wall::default() })))
     }
@@ -47,18 +50,20 @@ impl WallClock {
         self.0.lock()
     }
 
-    /// It steps by so much.
+    /// Makes the clock jump forward by `micros` microseconds, or backward if negative.
     pub fn step(&self, micros: i64) {
         self.lock().ahead_micros += micros;
     }
 
-    /// From `now` on it gains so much.
+    /// Makes the clock gain `permille` parts per thousand from the simulated time `now` on.
     pub fn drift(&self, now: Duration, permille: i64) {
         let mut wall = self.lock();
         wall.ahead_micros = wall.ahead(cast::micros(now));
-        (wall.since_micros, wall.drift_permille) = (cast::micros(now), permille);
+        wall.since_micros = cast::micros(now);
+        wall.drift_permille = permille;
     }
 
+    /// Returns the clock's reading at the simulated time `now`, in Unix microseconds.
     fn read(&self, now: Duration) -> u64 {
         let now = cast::micros(now);
         WALL_MICROS_FIRST.saturating_add(now).saturating_add_signed(self.lock().ahead(now))
@@ -66,24 +71,27 @@ impl WallClock {
 }
 
 impl Wall {
+    /// Returns by how many microseconds the clock is ahead at the simulated time `now_micros`.
     fn ahead(&self, now_micros: u64) -> i64 {
         let since = cast::saturating::<i64>(now_micros.saturating_sub(self.since_micros));
         self.ahead_micros.saturating_add(since.saturating_mul(self.drift_permille) / 1_000)
     }
 }
 
-/// The clocks of one boot of one machine.
+/// The monotonic and wall clocks of a simulated machine during one boot.
 #[derive(Debug)]
 pub struct SimClock {
     wall: WallClock,
-    /// Simulated time of the boot.
+    /// The simulated time at which the machine booted.
     booted: Duration,
-    /// The newest reading in nanoseconds, for code that runs while its machine is being taken down.
+    /// The latest reading, in nanoseconds. It is used while the machine is being shut down, when
+    /// turmoil's time is not available.
     last: AtomicU64,
 }
 
 impl SimClock {
-    /// For a machine that boots now. Call it from the machine's software.
+    /// Creates the clocks of a machine that boots now. Must be called from the machine's software,
+    /// inside turmoil.
     pub fn new(wall: WallClock) -> Self {
         let booted = turmoil::sim_elapsed().unwrap_or_default();
         Self { wall, booted, last: AtomicU64::new(cast::nanos(booted)) }
@@ -101,8 +109,8 @@ impl SimClock {
 }
 
 impl Clock for SimClock {
-    /// Counts from the boot, as a process's clock does: code that compares readings of two boots is
-    /// wrong and shows here.
+    /// Returns the time since the boot, like a real process's clock. This exposes code that wrongly
+    /// compares readings from two boots.
     fn monotonic(&self) -> Duration {
         self.now().saturating_sub(self.booted)
     }
@@ -112,14 +120,15 @@ impl Clock for SimClock {
     }
 }
 
-/// Random bytes of one boot of one machine.
+/// The seeded random source of a simulated machine during one boot.
 #[derive(Debug)]
 pub struct SimEntropy {
     source: Mutex<ChaCha8Rng>,
 }
 
 impl SimEntropy {
-    /// The same bytes for the same three numbers, others for any others.
+    /// Creates a random source that depends only on `seed`, `machine` and `boot`. Any other
+    /// combination gives different bytes.
     pub fn new(seed: u64, machine: u64, boot: u64) -> Self {
         let mut key = [0; 32];
         for (slot, number) in key.chunks_exact_mut(8).zip([seed, machine, boot]) {
@@ -135,30 +144,35 @@ impl Entropy for SimEntropy {
     }
 }
 
-/// One machine's small files. Clones are the same disk.
+/// The small files of one simulated machine. Clones share the same disk.
 ///
-/// Every operation of [`Disk`] is durable when it returns, and in one thread no crash falls into
-/// the middle of one: what was written is what survives. With a planted bug that leaves out a sync,
-/// it is durable [`WRITE_BACK`] later, and until then [`SimDisk::power_off`] undoes it. A disk that
-/// refuses writes ([`SimDisk::refuse`]) keeps half of what was to be appended: its contents are
-/// undefined after an error. One that rots ([`SimDisk::rot`]) says nothing.
+/// Every [`Disk`] operation is durable when it returns, and no crash can interrupt one. The
+/// exception is a planted bug that omits a sync. Such a change becomes durable after
+/// [`WRITE_BACK`], and until then [`SimDisk::power_off`] undoes it.
+///
+/// A failing disk ([`SimDisk::fail_writes`]) still stores the first half of an append, because a
+/// file's contents are undefined after an error. Bit rot ([`SimDisk::flip_bit`]) causes no error.
 #[derive(Debug, Clone, Default)]
 pub struct SimDisk {
     files: Arc<Mutex<BTreeMap<PathBuf, Vec<u8>>>>,
     unsynced: Arc<Mutex<Vec<Unsynced>>>,
+    /// The error with which all writes fail, if any.
     refusal: Arc<Mutex<Option<ErrorKind>>>,
 }
 
-/// A change that is not durable.
+/// A change to a file that is not durable yet.
 #[derive(Debug)]
 struct Unsynced {
+    /// The simulated time of the change.
     at: Duration,
     path: PathBuf,
+    /// The file's previous contents, or `None` if it did not exist.
     before: Option<Vec<u8>>,
 }
 
 impl SimDisk {
-    /// The machine has lost power: what was not synced in time is undone, the newest change first.
+    /// Simulates a power loss at time `now`. Undoes the unsynced changes that have not been written
+    /// back yet, newest first.
     pub fn power_off(&self, now: Duration) {
         let unsynced = std::mem::take(&mut *self.unsynced.lock());
         let mut files = self.files.lock();
@@ -170,12 +184,12 @@ impl SimDisk {
         }
     }
 
-    /// From now on every change fails with this; with nothing, none does.
+    /// Makes every later write fail with `kind`. `None` makes writes succeed again.
     pub fn refuse(&self, kind: Option<ErrorKind>) {
         *self.refusal.lock() = kind;
     }
 
-    /// Whether changes fail now.
+    /// Returns whether writes currently fail.
     pub fn is_refusing(&self) -> bool {
         self.refusal.lock().is_some()
     }
@@ -187,8 +201,8 @@ impl SimDisk {
         })
     }
 
-    /// Flips a bit of a file, counted from its beginning and around. False if there is none to
-    /// flip.
+    /// Flips bit number `bit` of a file, modulo the file's length in bits. Returns `false` if the
+    /// file is missing or empty.
     pub fn rot(&self, path: &Path, bit: usize) -> bool {
         let mut files = self.files.lock();
         let Some(bytes) = files.get_mut(path).filter(|bytes| !bytes.is_empty()) else {
@@ -199,13 +213,14 @@ impl SimDisk {
         true
     }
 
-    /// It is as it was when it was new.
+    /// Erases all files.
     pub fn format(&self) {
         self.unsynced.lock().clear();
         self.files.lock().clear();
     }
 
-    /// Remembers what stood at `path`, if this is a change that is not synced.
+    /// Remembers the current contents of `path` if `bug` is planted, so that a power loss can undo
+    /// the change that follows.
     fn change(&self, path: &Path, bug: Planted) {
         if planted::is(bug) {
             let at = turmoil::sim_elapsed().unwrap_or_default();
@@ -254,7 +269,7 @@ impl Disk for SimDisk {
 
     fn remove(&self, path: &Path) -> Result<()> {
         self.require_writable(path)?;
-        // Its directory is synced, and with it every name there.
+        // Removing a file syncs its directory, which makes the other changes there durable too.
         self.unsynced.lock().retain(|change| {
             change.path.parent() != path.parent() || planted::is(Planted::JournalNotFsynced)
         });

@@ -1,65 +1,66 @@
-//! The operations of the simulation, in the one form of [`saltern_history`]. Times are simulated
-//! nanoseconds since the beginning. Nothing in a line depends on the machine that ran the
-//! simulation: the same seed gives the same bytes.
+//! The operations that a simulation records, in the common format of [`saltern_history`].
+//!
+//! Times are simulated nanoseconds since the start. No line depends on the host that ran the
+//! simulation, so the same seed gives the same bytes.
 
 pub use saltern_history::{NEVER, nanos, read, to_bytes, write};
 
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// One line of a simulation.
+/// One line of a simulation's history.
 pub type Operation = saltern_history::Operation<Op>;
 
 /// The history of a simulation.
 pub type History = saltern_history::History<Op>;
 
-/// What an operation did.
+/// The kind and the data of an operation in a simulation's history.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "f", rename_all = "snake_case")]
 pub enum Op {
-    /// The run began, with these masters.
+    /// The run started with these masters.
     Begin {
-        /// All masters.
+        /// The names of all masters.
         #[serde(rename = "v")]
         masters: BTreeSet<String>,
     },
     /// An operator rejected a minion's key.
     Reject {
-        /// The minion.
+        /// The minion's id.
         #[serde(rename = "k")]
         minion: String,
     },
-    /// A master came back under a fresh id, because its disk was damaged.
+    /// A master rejoined under a new id because its disk was damaged.
     Rejoin {
-        /// Which.
+        /// The master's name.
         #[serde(rename = "k")]
         master: String,
     },
     /// A minion's function reported that its mine value is committed.
     Mine {
-        /// The minion.
+        /// The minion's id.
         #[serde(rename = "k")]
         minion: String,
-        /// The value.
+        /// The committed mine value.
         #[serde(rename = "v")]
         value: u64,
     },
-    /// A master answered a push.
+    /// A master replied to a push of files.
     Push {
-        /// Which push.
+        /// The sequence number of the push.
         #[serde(rename = "k")]
         number: u64,
-        /// Why it was not acknowledged.
+        /// The error, or `None` if the push was acknowledged.
         #[serde(rename = "r")]
         failure: Option<String>,
     },
     /// An operator accepted a minion's key.
     Accept {
-        /// The minion.
+        /// The minion's id.
         #[serde(rename = "k")]
         minion: String,
     },
-    /// An operator submitted a job, with as many attempts as it took.
+    /// An operator submitted a job. One operation covers all attempts.
     Submit {
         /// The request id, the same for every attempt.
         #[serde(rename = "k")]
@@ -67,86 +68,87 @@ pub enum Op {
         /// The targeted minions.
         #[serde(rename = "v")]
         minions: BTreeSet<String>,
-        /// The job's name, if an attempt was answered.
+        /// The job id, or `None` if no attempt got a reply.
         #[serde(rename = "r")]
         jid: Option<String>,
     },
-    /// A minion started a function that changes things.
+    /// A minion started a function that has side effects.
     Start {
-        /// The job.
+        /// The job id.
         #[serde(rename = "k")]
         jid: String,
     },
     /// A function that a minion had started finished, or died with the minion.
     End {
-        /// The job.
+        /// The job id.
         #[serde(rename = "k")]
         jid: String,
     },
-    /// A fault was made or mended.
+    /// A fault was injected or healed.
     Fault {
-        /// Which.
+        /// A description of the fault.
         #[serde(rename = "k")]
         fault: String,
     },
-    /// A master began to lead; `ver` is the term.
+    /// A master became the leader. The line's `ver` field holds the term.
     Lead {
-        /// Who.
+        /// The new leader's name.
         #[serde(rename = "k")]
         master: String,
     },
     /// A phase of the run began.
     Phase {
-        /// Which.
+        /// The name of the phase.
         #[serde(rename = "k")]
         phase: String,
     },
-    /// At the end: one job as one master holds it.
+    /// The final state of one job, read from one master at the end of the run.
     ReadJob {
-        /// The job.
+        /// The job id.
         #[serde(rename = "k")]
         jid: String,
-        /// What the master holds of it.
+        /// The job as that master stores it.
         #[serde(rename = "r")]
         job: JobSeen,
     },
-    /// At the end: the keys as one master holds them, minion to state.
+    /// The final state of all minion keys, read from one master at the end of the run.
     ReadKeys {
-        /// What the master holds.
+        /// The status of each key, by minion id.
         #[serde(rename = "r")]
         keys: BTreeMap<String, String>,
     },
-    /// At the end: a digest over every row that one master holds.
+    /// A digest of all rows of one master, read at the end of the run.
     ReadDigest {
-        /// In hexadecimal digits.
+        /// The digest, in hexadecimal.
         #[serde(rename = "r")]
         digest: String,
     },
 }
 
-/// A job, as one master holds it.
+/// A job as one master stores it at the end of a run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JobSeen {
-    /// The request that opened it: the simulated operators write it into the job as its user.
+    /// The id of the request that submitted the job. Simulated operators store it as the job's
+    /// user.
     pub request: String,
-    /// Whether it is of the kind that minions may run again after a crash, or that the agent
-    /// carries out itself: neither is counted when it starts.
+    /// Whether minions may run the job again after a crash, or the agent runs it itself. The starts
+    /// of such jobs are not counted.
     pub pure: bool,
-    /// Whether its time to be accepted may have ended within the run.
+    /// Whether the job's time to live may have expired during the run.
     pub may_expire: bool,
-    /// How many minions may run it at one time, if it is batched.
+    /// The maximum number of minions that may run the job at once, if it is a batch.
     pub batch_size: Option<u64>,
-    /// Whether it is a batch that is paused.
+    /// Whether the job is a paused batch.
     pub paused: bool,
-    /// Who has to answer.
+    /// The minions that must return.
     pub expected: BTreeSet<String>,
-    /// Where each of them stands.
+    /// The job's progress on each expected minion.
     pub progress: BTreeMap<String, String>,
-    /// The recorded answers, each with how it ended and what it was.
+    /// The recorded returns by minion, each as text with its kind of outcome and its value.
     pub returns: BTreeMap<String, String>,
-    /// Answers that contradict a recorded one.
+    /// The number of returns that contradict a recorded one.
     pub conflicts: usize,
-    /// Whether the truth calls it done.
+    /// Whether the master's tables mark the job as done.
     pub done: bool,
 }
 

@@ -1,11 +1,12 @@
-//! Looks for planted bugs: seed after seed of the plan that should bring one out, until something
-//! is broken.
+//! Checks that the simulation finds planted bugs. For each bug it runs a suitable nemesis with one
+//! seed after another, until a run reports a violation.
 //!
-//! **Invariants.** A bug counts as caught only if the same seed without it breaks nothing: what was
-//! found is the bug's doing. Every run has a process of its own, because some bugs end theirs.
+//! **Invariants.** A bug counts as caught only if the same seed passes without it, which shows that
+//! the bug caused the violation. Every run has its own process, because some bugs abort the
+//! process.
 //!
-//! **It refuses** to hunt bugs in the storage engine: the simulation models the engine's recovery
-//! but does not run the engine.
+//! This module does not search for bugs in the storage engine. The simulation models the engine's
+//! recovery but does not run the engine.
 
 use crate::plan::Nemesis;
 use crate::process::outcome;
@@ -15,17 +16,17 @@ use std::fmt;
 use std::path::Path;
 use std::time::Duration;
 
-/// Seeds that are tried for one bug.
+/// The maximum number of seeds to try for one bug.
 pub const SEEDS_MAX: u64 = 60;
 
-/// How a bug is looked for.
+/// The settings of the search for one planted bug.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Hunt {
-    /// Which.
+    /// The bug to plant.
     pub bug: Planted,
-    /// What brings it out.
+    /// The nemesis that should expose the bug.
     pub nemesis: Nemesis,
-    /// Faults of each run.
+    /// The number of faults in each run.
     pub faults: usize,
 }
 
@@ -33,7 +34,7 @@ const fn hunt(bug: Planted, nemesis: Nemesis, faults: usize) -> Hunt {
     Hunt { bug, nemesis, faults }
 }
 
-/// How each of them is looked for.
+/// The search settings for each planted bug that the simulation should catch.
 pub const HUNTS: [Hunt; 17] = [
     hunt(Planted::AcknowledgeBeforeFsync, Nemesis::Power, 12),
     hunt(Planted::VoteNotPersisted, Nemesis::Votes, 16),
@@ -54,25 +55,25 @@ pub const HUNTS: [Hunt; 17] = [
     hunt(Planted::StartBeforeSlotConfirmed, Nemesis::Batches, 12),
 ];
 
-/// How a hunt ended. Its `Display` is a row of the table in RESULTS.md.
+/// The result of the search for one planted bug. Its `Display` is a row of the table in RESULTS.md.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Caught {
-    /// What was looked for.
+    /// The settings of the search.
     pub hunt: Hunt,
-    /// The run that found it, if one did.
+    /// The options of the first run that reported a violation, or `None` if no run did.
     pub by: Option<Options>,
-    /// What that run broke, the first of it in words.
+    /// The violations of that run, as text.
     pub broken: Vec<String>,
-    /// Runs with the bug.
+    /// The number of runs with the bug.
     pub runs: u64,
-    /// Their simulated time.
+    /// The total simulated time of those runs.
     pub simulated: Duration,
-    /// Whether the same seed without the bug broke something as well.
+    /// Whether the same seed also fails without the bug.
     pub also_without: bool,
 }
 
 impl Caught {
-    /// Whether it was found, and is what was found.
+    /// Returns whether a run failed with the bug and passed without it.
     pub fn is_caught(&self) -> bool {
         self.by.is_some() && !self.also_without
     }
@@ -83,7 +84,7 @@ impl fmt::Display for Caught {
         let bug = name(self.hunt.bug);
         let nemesis = self.hunt.nemesis;
         let after = format!("{} runs, {} simulated seconds", self.runs, self.simulated.as_secs());
-        let Some(by) = &self.by else {
+        let Some(failing_run) = &self.by else {
             return write!(
                 f,
                 "| planted: {bug} | not caught by simulation `{nemesis}` | after {after} |"
@@ -95,40 +96,40 @@ impl fmt::Display for Caught {
                 f,
                 "| planted: {bug} | not proven: seed {} breaks something without it | \
                  after {after} |",
-                by.seed
+                failing_run.seed
             );
         }
 
-        let what = self.broken.first().map_or("", String::as_str).replace('|', "/");
-        let short: String = what.chars().take(160).collect();
+        let violation = self.broken.first().map_or("", String::as_str).replace('|', "/");
+        let short: String = violation.chars().take(160).collect();
         write!(
             f,
             "| planted: {bug} | caught by simulation `{nemesis}`, seed {}: {short} | \
              after {after} |",
-            by.seed
+            failing_run.seed
         )
     }
 }
 
 impl Hunt {
-    /// How `bug` is looked for.
+    /// Returns the search settings for `bug` from [`HUNTS`]. A bug that is not listed gets the
+    /// `Wide` nemesis with 16 faults.
     pub fn of(bug: Planted) -> Self {
         let found = HUNTS.iter().find(|hunt| hunt.bug == bug);
         found.copied().unwrap_or(Self { bug, nemesis: Nemesis::Wide, faults: 16 })
     }
 
-    /// The run of one seed.
+    /// Returns the options of the run with `seed` and the bug planted.
     pub fn options(self, seed: u64) -> Options {
         Options { seed, faults: self.faults, nemesis: self.nemesis, planted: Some(self.bug) }
     }
 
-    /// Tries seeds from `first` on; `program` is `saltern-jepsen`.
+    /// Tries up to `seeds_max` seeds, starting at `first`, until a run reports a violation. Each
+    /// run is a child process of `program`, the simulation's executable.
     ///
-    /// # Errors
-    ///
-    /// As [`outcome`].
+    /// Fails if a child process cannot be run.
     pub fn run(self, program: &Path, first: u64, seeds_max: u64) -> std::io::Result<Caught> {
-        let mut caught = Caught {
+        let mut result = Caught {
             hunt: self,
             by: None,
             broken: Vec::new(),
@@ -138,19 +139,21 @@ impl Hunt {
         };
 
         for seed in first..first.saturating_add(seeds_max) {
-            let tried = outcome(program, self.options(seed))?;
-            caught.runs += 1;
-            caught.simulated += tried.simulated;
-            if tried.broken.is_empty() || tried.is_empty {
+            let with_bug = outcome(program, self.options(seed))?;
+            result.runs += 1;
+            result.simulated += with_bug.simulated;
+            if with_bug.broken.is_empty() || with_bug.is_empty {
                 continue;
             }
 
-            let without = outcome(program, Options { planted: None, ..tried.options })?;
-            caught.also_without = !without.broken.is_empty();
-            (caught.by, caught.broken) = (Some(tried.options), tried.broken);
+            // Repeat the seed without the bug, to see whether the bug caused the violation.
+            let without_bug = outcome(program, Options { planted: None, ..with_bug.options })?;
+            result.also_without = !without_bug.broken.is_empty();
+            result.by = Some(with_bug.options);
+            result.broken = with_bug.broken;
             break;
         }
 
-        Ok(caught)
+        Ok(result)
     }
 }

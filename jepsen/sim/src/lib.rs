@@ -1,24 +1,30 @@
-//! The simulation: a whole cluster and its minions in one thread, under one seed.
+//! A deterministic simulation of an entire cluster and its minions, in one thread and from one
+//! seed.
 //!
 //! ```text
-//!   shape, plan (pure) ──▶ world ── steps turmoil; acts makes and mends faults ──▶ machine: real masters and minions
-//!                            ├── operator, miner, joining ── send requests to masters   on net and edges
-//!                            ├── watch ── looks at everything after each step ──▶ violations
+//!   shape, plan (pure) ──▶ world ── steps turmoil, injects and heals faults
+//!                            ├── machine ── real masters and minions, on net and sim_io
+//!                            ├── operator, miner, membership_client ── send requests
+//!                            ├── watch ── checks invariants after each step ──▶ violations
 //!                            └── history ── lines ──▶ check (pure) ──▶ violations
 //! ```
 //!
-//! **Invariants.** The same seed gives the same bytes of history: nothing here reads the machine's
-//! clock, draws from its random source or starts a thread, and neither does anything below when it
-//! is given these edges.
+//! **Invariants.** The same seed gives the same history, byte for byte. This crate does not read
+//! the host's clock, use its random source or run threads concurrently. Neither does the product
+//! code when it is given the simulated I/O.
 //!
-//! **Caveats.** RocksDB, ZeroMQ, TLS, child processes and HTTP stay outside: their place is taken
-//! by the in-memory engine, turmoil's TCP, an id that is believed, tasks, and the calls that the
-//! API makes. An operation on a small file is never torn, because one thread is not interrupted in
-//! it; of what a log or a state has not synced, a crash keeps a beginning. Machines die between two
-//! steps of a millisecond, or of a few in a large cluster, which is between any two awaits that
-//! wait for a message or for time. Nothing duplicates a message: the transport is TCP, and what
-//! comes twice is what was asked twice, of one master after another or of two at once. All machines
-//! run one build: an upgrade only raises the feature level that a master claims to know.
+//! **Caveats.** The simulation differs from production in these ways:
+//!
+//! - RocksDB is replaced by the in-memory engine, ZeroMQ by turmoil's TCP, TLS by an id that is
+//!   trusted, child processes by tasks, and HTTP by the calls that the API makes.
+//! - An operation on a small file is never torn, because the single thread is not interrupted in
+//!   it. A crash keeps a prefix of the unsynced writes to a log or to the tables.
+//! - Machines crash between two steps, that is, between any two awaits that wait for a message or
+//!   for time. A step takes one millisecond, or a few in a large cluster.
+//! - The network never duplicates a message, because the transport is TCP. A request arrives twice
+//!   only if it was sent twice, to one master after another or to two at once.
+//! - All machines run the same build. An upgrade only raises the feature level that a master claims
+//!   to support.
 
 pub mod check;
 pub mod command;

@@ -1,4 +1,5 @@
-//! A list of numbers in a tree of files: the master's side of a simulated push.
+//! The master's side of a simulated push of files. Each push appends a number to a list. The list
+//! is stored twice in the tree, so a partly written revision shows as two copies that differ.
 
 use saltern_fileserver::Files;
 use saltern_repository::{Repository, RepositoryError, View, layer};
@@ -8,10 +9,13 @@ use saltern_wire::environment::{Advance, Source, SourceKind};
 use saltern_wire::files::{Environment, ObjectId, TreeKind};
 use std::sync::Arc;
 
-/// The files that hold the list, each all of it.
+/// The paths of the two files that each hold a complete copy of the list.
 const COPIES: [&str; 2] = ["list", "folder/list"];
 
-/// The list of a revision. `Refused` if its copies differ.
+/// Reads the list of numbers from the revision `commit`.
+///
+/// Fails with `Refused` if the two copies differ or are empty, and with the repository's error if
+/// the revision cannot be read.
 pub fn read(
     repository: Arc<dyn Repository>,
     commit: ObjectId,
@@ -31,24 +35,34 @@ pub fn read(
     Ok(first)
 }
 
-/// Makes a revision of the current list and `number`. `Internal` if the current one is half a tree.
+/// Commits a new revision of files in which `number` is appended to the current list. Returns the
+/// log index of the commit.
+///
+/// Fails with `Internal` if the current revision's two copies differ, and with `Busy` on other
+/// repository errors. Also fails if the current revision cannot be fetched or the new one cannot be
+/// committed.
 pub async fn append(files: &Files, number: u64) -> Result<LogIndex, ApiError> {
+    // Make sure that this master has the objects of the current revision.
     let tree = TreeKind::Files;
     let environment = Environment::base();
     let current =
         files.consensus().tables().environment(tree, &environment).map(|record| record.current);
-    let (before, previous) = current.map(|current| (current.commit, current.version)).unzip();
-    if let Some(before) = before {
-        files.require(tree, before).await?;
+    let (current_commit, previous) =
+        current.map(|current| (current.commit, current.version)).unzip();
+    if let Some(current_commit) = current_commit {
+        files.require(tree, current_commit).await?;
     }
 
+    // Write the extended list to the repository.
     let _writing = files.writing(tree).await;
     let written = files.with(tree, move |repository| {
-        let list = before.map_or(Ok(Vec::new()), |before| read(Arc::clone(repository), before))?;
+        let list = current_commit.map_or(Ok(Vec::new()), |current_commit| {
+            read(Arc::clone(repository), current_commit)
+        })?;
         let lines: String =
             list.iter().chain([&number]).map(|number| format!("{number}\n")).collect();
 
-        // Each copy begins with its name, so that they are two objects.
+        // Each copy begins with its own path, so that the copies are two different git objects.
         let [first, second] = COPIES.map(|path| format!("{path}\n{lines}"));
         layer::from_files(
             &**repository,
@@ -65,6 +79,7 @@ pub async fn append(files: &Files, number: u64) -> Result<LogIndex, ApiError> {
         ApiError::new(code, error.to_string())
     })?;
 
+    // Make the new commit the environment's current revision.
     let sources = vec![Source {
         kind: SourceKind::Directory,
         name: "list".into(),

@@ -1,4 +1,4 @@
-//! `saltern-sim`: see [`saltern_sim::command`] for what it can do and how it ends.
+//! The `saltern-sim` program. See [`saltern_sim::command`] for its subcommands and exit codes.
 
 use std::process::ExitCode;
 

@@ -1,8 +1,9 @@
-//! Many runs in parallel: each on a thread of its own, so that none sees another one's random
-//! numbers.
+//! Runs many simulations in parallel. Each gets a new thread, so that runs cannot affect each
+//! other's random numbers.
 //!
-//! **Invariant.** A panic is a result like others: the run says what panicked *first*. A runtime
-//! that shuts down drops its tasks, and some of those panic after it, which hides the cause.
+//! **Invariant.** A panic is reported as a run's result, with the message of the *first* panic. A
+//! runtime that shuts down drops its tasks, and the panics that this can cause would hide the real
+//! reason.
 
 use crate::check::Violation;
 use crate::history::to_bytes;
@@ -15,83 +16,87 @@ use std::sync::Once;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-/// Threads that runs are spread over: the machines have two cores.
+/// The number of simulations that run at once. The test machines have two cores.
 const THREADS: usize = 2;
 
-/// What came of one run.
+/// The summary of one simulation run.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Outcome {
-    /// What was run.
+    /// The options of the run.
     pub options: Options,
-    /// Everything that it broke, in words; empty if nothing was.
+    /// The run's violations, or the error that ended it, as text. Empty if the run passed.
     pub broken: Vec<String>,
-    /// Whether all that it broke is that it showed nothing.
+    /// Whether the run has no violations other than `Violation::Empty`, which means that it did too
+    /// little to prove anything.
     pub is_empty: bool,
-    /// Operations in its history.
+    /// The number of operations in the run's history.
     pub operations: usize,
-    /// A digest of its history, byte for byte; zeros if there is none.
+    /// The BLAKE3 hash of the serialized history, or zeros if the run ended with an error.
     pub digest: [u8; 32],
-    /// How much simulated time it took.
+    /// The simulated duration of the run.
     pub simulated: Duration,
 }
 
 impl fmt::Display for Outcome {
-    /// What was broken, and the line that replays it.
+    /// Writes the violations, and then the command line that replays the run.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.broken.iter().try_for_each(|cause| writeln!(f, "  {cause}"))?;
+        self.broken.iter().try_for_each(|violation| writeln!(f, "  {violation}"))?;
         write!(f, "  again: {}", self.options)
     }
 }
 
 thread_local! {
-    /// The first panic of the run on this thread, if there is a run on it.
+    /// The message of the first panic of the simulation on this thread.
     static FIRST_PANIC: RefCell<Option<String>> = const { RefCell::new(None) };
+    /// Whether this thread runs a simulation.
     static IS_RUN: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Remembers the first panic of a run, and keeps those to itself that follow from it.
-fn note_panic(info: &PanicHookInfo<'_>, usual: &dyn Fn(&PanicHookInfo<'_>)) {
+/// Records and prints the first panic of a simulation, and suppresses the later ones. Panics on
+/// other threads go to `default_hook`.
+fn note_panic(info: &PanicHookInfo<'_>, default_hook: &dyn Fn(&PanicHookInfo<'_>)) {
     if !IS_RUN.get() {
-        return usual(info);
+        default_hook(info);
+        return;
     }
 
     FIRST_PANIC.with_borrow_mut(|first| {
         if first.is_none() {
             *first = Some(in_words(info));
-            usual(info);
+            default_hook(info);
         }
     });
 }
 
-/// What panicked and where, without the directory in which this machine keeps other people's
-/// source.
+/// Formats a panic's message and location on one line. The path of the Cargo registry is removed,
+/// because it differs between hosts.
 fn in_words(info: &PanicHookInfo<'_>) -> String {
     let payload = info.payload();
-    let said = payload
+    let message = payload
         .downcast_ref::<&str>()
         .copied()
         .or(payload.downcast_ref::<String>().map(String::as_str));
-    let said = said.unwrap_or("a panic without words").replace('\n', " ");
-    let Some(place) = info.location() else { return said };
-    let file = place.file();
-    let short = file
+    let message = message.unwrap_or("a panic without words").replace('\n', " ");
+
+    let Some(location) = info.location() else { return message };
+    let file = location.file();
+    let short_path = file
         .split_once("/registry/src/")
         .and_then(|(_, rest)| rest.split_once('/'))
         .map_or(file, |(_, rest)| rest);
-    format!("panic: {said}, at {short}:{}", place.line())
+    format!("panic: {message}, at {short_path}:{}", location.line())
 }
 
-/// Runs one on a thread of its own: whatever it leaves behind in its thread goes with it.
+/// Runs one simulation on a new thread, so that no thread-local state carries over between runs.
 ///
-/// # Errors
-///
-/// As [`run`]; a panic is [`RunError::Panicked`].
+/// Fails like [`run`], or with [`RunError::Panicked`] if the simulation panics.
 pub fn run_apart(options: Options) -> Result<Run, RunError> {
     static HOOK: Once = Once::new();
     HOOK.call_once(|| {
-        let usual = take_hook();
-        set_hook(Box::new(move |info| note_panic(info, &usual)));
+        let default_hook = take_hook();
+        set_hook(Box::new(move |info| note_panic(info, &default_hook)));
     });
+
     let panicked = |(at, cause): (Duration, Option<String>)| RunError::Panicked {
         seed: options.seed,
         at,
@@ -105,14 +110,15 @@ pub fn run_apart(options: Options) -> Result<Run, RunError> {
     thread.join().unwrap_or(Err((Duration::ZERO, None))).map_err(panicked)?
 }
 
-/// Runs one to its end, whatever that is.
+/// Runs one simulation on a new thread and summarizes it. Errors and panics are reported as
+/// violations.
 pub fn outcome(options: Options) -> Outcome {
     outcome_of(options, &run_apart(options))
 }
 
-/// What a run came to.
-pub fn outcome_of(options: Options, done: &Result<Run, RunError>) -> Outcome {
-    match done {
+/// Summarizes the result of the run with `options`. An error becomes the summary's only violation.
+pub fn outcome_of(options: Options, result: &Result<Run, RunError>) -> Outcome {
+    match result {
         Ok(run) => Outcome {
             options,
             broken: run.violations.iter().map(ToString::to_string).collect(),
@@ -132,40 +138,49 @@ pub fn outcome_of(options: Options, done: &Result<Run, RunError>) -> Outcome {
                 }
             };
 
-            let broken = vec![error.to_string()];
-            Outcome { options, broken, is_empty: false, operations: 0, digest: [0; 32], simulated }
+            let violations = vec![error.to_string()];
+            Outcome {
+                options,
+                broken: violations,
+                is_empty: false,
+                operations: 0,
+                digest: [0; 32],
+                simulated,
+            }
         }
     }
 }
 
-/// Runs all of them, two at a time, and says what came of each, in their order. `told` hears of
-/// each as it ends.
-pub fn run_all(all: &[Options], told: impl Fn(&Outcome) + Sync) -> Vec<Outcome> {
+/// Runs a simulation for each of `all`, two at a time, and returns the summaries in the same order.
+/// Calls `on_finished` as each run ends.
+pub fn run_all(all: &[Options], on_finished: impl Fn(&Outcome) + Sync) -> Vec<Outcome> {
     let next = AtomicUsize::new(0);
     let done = Mutex::new(Vec::with_capacity(all.len()));
     std::thread::scope(|scope| {
         for _ in 0..THREADS {
             scope.spawn(|| {
-                while let Some((at, options)) = take(&next, all) {
+                while let Some((index, options)) = take(&next, all) {
                     let outcome = outcome(options);
-                    told(&outcome);
-                    done.lock().push((at, outcome));
+                    on_finished(&outcome);
+                    done.lock().push((index, outcome));
                 }
             });
         }
     });
 
     let mut done = done.into_inner();
-    done.sort_by_key(|(at, _)| *at);
+    done.sort_by_key(|(index, _)| *index);
     done.into_iter().map(|(_, outcome)| outcome).collect()
 }
 
+/// Claims the next run that no thread has started, and returns its index and options.
 fn take(next: &AtomicUsize, all: &[Options]) -> Option<(usize, Options)> {
-    let at = next.fetch_add(1, Ordering::Relaxed);
-    all.get(at).map(|options| (at, *options))
+    let index = next.fetch_add(1, Ordering::Relaxed);
+    all.get(index).map(|options| (index, *options))
 }
 
-/// Runs each twice; the ones whose two histories are not the same bytes, or that broke something.
+/// Runs each simulation twice, to check determinism. Returns the summaries of those that differ
+/// between the two runs or have violations.
 pub fn differing(all: &[Options]) -> Vec<Outcome> {
     let twice: Vec<Options> = all.iter().flat_map(|options| [*options, *options]).collect();
     let outcomes = run_all(&twice, |_| ());

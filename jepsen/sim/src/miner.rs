@@ -1,5 +1,7 @@
-//! Writes mine values, one after the other: each is larger than the one before and is asked for
-//! when that one is settled, so that whatever a master holds later has to be at least as large.
+//! A simulated client that makes minions write increasing values to the Salt mine.
+//!
+//! The next value is submitted only after the job for the previous one is done. So once a value is
+//! reported as committed, any value that a master holds later must be at least as large.
 
 use crate::history::{History, Op};
 use crate::machine::Master;
@@ -16,17 +18,24 @@ use saltern_wire::{JobId, RequestId};
 use std::rc::Rc;
 use std::time::Duration;
 
-/// An answer that takes longer is not waited for: as for the other operators.
+/// The time to wait for a master's reply before retrying. The other simulated operators use the
+/// same timeout.
 const PATIENCE: Duration = Duration::from_secs(25);
 
+/// The progress of writing the current mine value.
 enum Phase {
+    /// No value is being written. The next one is due at `until`.
     Idle { until: Duration },
+    /// The job was submitted to `master` at time `since`, and the reply is outstanding.
     Asked { requests: Rc<Requests>, master: usize, boot: u64, ticket: Ticket, since: Duration },
+    /// The submission failed, and is retried at `until`.
     Pause { until: Duration },
+    /// The job exists and is not done yet.
     Running { jid: JobId },
 }
 
-/// Asks one minion after the other for its next value.
+/// A simulated client that submits `mine.send` jobs with increasing values, one at a time, each to
+/// a random minion.
 pub struct Miner {
     rng: ChaCha8Rng,
     history: History,
@@ -38,7 +47,7 @@ pub struct Miner {
 }
 
 impl Miner {
-    /// For these minions.
+    /// Creates a client that writes mine values on `minions` and records them in `history`.
     pub fn new(rng: ChaCha8Rng, minions: Vec<Host>, history: History) -> Self {
         let minion = Host::Minion(1);
         let request = RequestId::from_bytes([0; 16]);
@@ -53,12 +62,15 @@ impl Miner {
         }
     }
 
-    /// Whether nothing is asked for.
+    /// Returns whether no mine value is being written.
     pub fn is_idle(&self) -> bool {
         matches!(self.phase, Phase::Idle { .. })
     }
 
-    /// Does what is due. A value that was reported as committed is returned.
+    /// Advances the client to the time `now`. It starts a new value only while `submitting` is
+    /// true.
+    ///
+    /// Returns the minion and its value when a write has just been confirmed as committed.
     pub fn poll(
         &mut self,
         now: Duration,
@@ -79,7 +91,7 @@ impl Miner {
             Phase::Pause { .. } => self.ask(now, masters),
             Phase::Asked { requests, master, boot, ticket, since } => {
                 match requests.answer(*ticket) {
-                    Some(told) => self.hear(told, now),
+                    Some(response) => self.hear(response, now),
                     None if masters[*master].boots.get() != *boot
                         || now.saturating_sub(*since) > PATIENCE =>
                     {
@@ -94,14 +106,20 @@ impl Miner {
         None
     }
 
+    /// Submits the job for the current value to a random running master. Backs off if no master is
+    /// running.
     fn ask(&mut self, now: Duration, masters: &[Rc<Master>]) {
-        let living: Vec<usize> =
-            (0..masters.len()).filter(|at| masters[*at].open.borrow().is_some()).collect();
-        let Some(master) = living.choose(&mut self.rng).copied() else { return self.pause(now) };
+        let running: Vec<usize> =
+            (0..masters.len()).filter(|index| masters[*index].open.borrow().is_some()).collect();
+        let Some(master) = running.choose(&mut self.rng).copied() else {
+            self.pause(now);
+            return;
+        };
         let Some(requests) =
             masters[master].open.borrow().as_ref().map(|(requests, _)| Rc::clone(requests))
         else {
-            return self.pause(now);
+            self.pause(now);
+            return;
         };
 
         let submit = Submit {
@@ -131,13 +149,16 @@ impl Miner {
         };
     }
 
+    /// Schedules a retry of the submission after a random delay.
     fn pause(&mut self, now: Duration) {
         self.phase =
             Phase::Pause { until: now + Duration::from_millis(self.rng.random_range(20..500)) };
     }
 
-    fn hear(&mut self, told: Answered, now: Duration) {
-        match told {
+    /// Handles a master's response to the submission. A permanent refusal stops this client for the
+    /// rest of the run.
+    fn hear(&mut self, response: Answered, now: Duration) {
+        match response {
             Answered::Written(_, Some(jid)) => self.phase = Phase::Running { jid },
             Answered::Failed(failure)
                 if failure.code == ApiErrorCode::Conflict
@@ -146,7 +167,7 @@ impl Miner {
                 tracing::error!(%failure, "a mine value was refused for good");
                 self.phase = Phase::Idle { until: Duration::MAX };
             }
-            // Asked again under the same id, so that no older value comes after a newer one.
+            // Retry with the same request id, so that an older value can never follow a newer one.
             Answered::Failed(_)
             | Answered::Written(_, None)
             | Answered::Token(_)
@@ -155,7 +176,10 @@ impl Miner {
         }
     }
 
-    /// Whether the job is settled, as any master knows it.
+    /// Checks whether any master has recorded the job `jid` as done, and if so becomes idle.
+    ///
+    /// Returns the minion and its value if the job succeeded, and `None` if it failed or is not
+    /// done yet.
     fn look(&mut self, jid: JobId, now: Duration, masters: &[Rc<Master>]) -> Option<(Host, Mined)> {
         let mut settled = None;
         for master in masters {
@@ -170,19 +194,21 @@ impl Miner {
 
             if done {
                 let returns = consensus.tables().returns(&jid).unwrap_or_default();
-                let worked = |outcome: &saltern_wire::job::Outcome| {
+                let succeeded = |outcome: &saltern_wire::job::Outcome| {
                     outcome.kind == OutcomeKind::Finished && outcome.success
                 };
-                settled =
-                    Some((returns.iter().any(|held| worked(&held.outcome)), consensus.revision()));
+                settled = Some((
+                    returns.iter().any(|recorded| succeeded(&recorded.outcome)),
+                    consensus.revision(),
+                ));
                 break;
             }
         }
 
-        let (worked, at) = settled?;
+        let (succeeded, at) = settled?;
         self.phase =
             Phase::Idle { until: now + Duration::from_millis(self.rng.random_range(20..400)) };
-        if !worked {
+        if !succeeded {
             return None;
         }
 

@@ -1,6 +1,8 @@
-//! The simulated operators: each wants one thing at a time, asks whichever master lives, and asks
-//! again under the same request id for as long as the outcome is open. In some clusters they ask
-//! two masters for the same at once, now and then.
+//! The simulated operators, who accept and reject keys and submit jobs.
+//!
+//! Each operator has one operation in progress at a time. It sends the request to a random running
+//! master, and retries with the same request id until the outcome is known. In some clusters an
+//! operator occasionally sends the same request to two masters at once.
 
 use crate::history::{History, NEVER, Op, Operation, nanos};
 use crate::machine::Master;
@@ -17,40 +19,44 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// An answer that takes longer is not waited for: longer than a proposal and its retries take.
+/// The time to wait for a master's reply before retrying. It is longer than a proposal takes with
+/// all its retries.
 const PATIENCE: Duration = Duration::from_secs(25);
 
-/// How long most jobs may wait for their minions: longer than any simulation, and than a first
-/// master's clock may be wrong: once the others' clocks tell, after a downtime, the truth's time
-/// jumps by as much.
+/// The time to live of most jobs, in milliseconds. It is longer than any simulation. It also
+/// exceeds the largest error of the first master's clock, because logical time can jump by that
+/// much when other masters' clocks take over after a downtime.
 pub const TTL_MS: u64 = 24 * 3_600_000;
 
-/// How long the others may wait: shorter than some faults take.
+/// The range of the time to live of the remaining jobs, in milliseconds. Some faults last longer,
+/// so these jobs can expire.
 const TTL_MS_SHORT: std::ops::Range<u64> = 500..3_000;
 
-/// How long a job runs that outlasts an unclaimed slot, in seconds: longer than [`TTL_MS_SHORT`]
-/// and the ten seconds for which a slot is kept beyond its time to live.
+/// The duration, in seconds, of a job that outlasts an unclaimed batch slot. It exceeds
+/// [`TTL_MS_SHORT`] plus the ten seconds for which a slot is reserved beyond its time to live.
 const OUTLASTS_SLOT_SECONDS: f64 = 15.0;
 
-/// How often two masters are asked, where that is done.
+/// The probability that a request is also sent to a second master, if the workload enables this.
 const DOUBLED: f64 = 0.3;
 
-/// What an operator wants.
+/// An operation that an operator has begun, over all attempts to carry it out.
 #[derive(Debug, Clone)]
 struct Wish {
     request: RequestId,
+    /// The request that each attempt sends to a master.
     ask: Ask,
-    /// The line for the history; a job's name is filled in.
+    /// The entry for the history. For a submission, the job id is filled in from the reply.
     op: Op,
     begun: Duration,
-    /// Whether some attempt may have been carried out without the operator hearing of it.
+    /// Whether an attempt may have taken effect without the operator receiving the reply.
     open: bool,
 }
 
+/// The progress of an operator's current operation.
 enum Phase {
-    Idle {
-        until: Duration,
-    },
+    /// No operation is in progress. The next one is due at `until`.
+    Idle { until: Duration },
+    /// The request was sent to `master` at time `since`, and the reply is outstanding.
     Asked {
         wish: Box<Wish>,
         requests: Rc<Requests>,
@@ -59,49 +65,49 @@ enum Phase {
         ticket: Ticket,
         since: Duration,
     },
-    Pause {
-        wish: Box<Wish>,
-        until: Duration,
-    },
+    /// An attempt failed, and the request is sent again at `until`.
+    Pause { wish: Box<Wish>, until: Duration },
 }
 
-/// The same wish at another master, asked at the same time: whatever that one says has to fit what
-/// the first one says.
+/// A copy of a request that was sent to a second master at the same time. Its reply must be
+/// consistent with the first master's reply.
 struct Echo {
     wish: Wish,
     requests: Rc<Requests>,
     ticket: Ticket,
 }
 
-/// One operator.
+/// A simulated operator, who decides on keys and submits random jobs, one operation at a time.
 pub struct Operator {
     name: String,
     rng: ChaCha8Rng,
     phase: Phase,
     echoes: Vec<Echo>,
-    /// Keys that it decides on before it submits anything else; true accepts.
+    /// The keys to decide on before any job is submitted. `true` accepts the key and `false`
+    /// rejects it.
     keys: Vec<(MinionId, bool)>,
     load: Load,
     history: History,
 }
 
-/// What operators ask for.
+/// The kinds of jobs and requests that the simulated operators generate.
 #[derive(Debug, Clone)]
 pub struct Load {
-    /// Minions that get jobs.
+    /// The minions that jobs may target.
     pub minions: Vec<String>,
-    /// Whether some jobs go to so many minions at a time.
+    /// Whether some jobs are batches.
     pub batches: bool,
     /// Whether most jobs are batches whose slots expire sooner than some of the jobs finish.
     pub short_slots: bool,
-    /// Whether two masters are asked for the same at once, now and then.
+    /// Whether a request is occasionally sent to two masters at once.
     pub doubled: bool,
-    /// Whether jobs that change something run states.
+    /// Whether jobs with side effects run `state.apply` instead of `test.sleep`.
     pub runs: bool,
 }
 
 impl Operator {
-    /// An operator who first decides on `keys`.
+    /// Creates the operator `operator-<number>`. It first accepts (`true`) or rejects (`false`)
+    /// each of `keys`, and then submits jobs according to `load`.
     pub fn new(
         number: usize,
         rng: ChaCha8Rng,
@@ -121,59 +127,67 @@ impl Operator {
         }
     }
 
-    /// Whether nothing is asked for, and all keys were decided on.
+    /// Returns whether the operator has no operation in progress and no key left to decide on.
     pub fn is_idle(&self) -> bool {
         self.keys.is_empty() && matches!(self.phase, Phase::Idle { .. })
     }
 
-    /// Has it reject a key as soon as it wants nothing else.
+    /// Queues the rejection of `minion`'s key. The operator sends it after its current operation.
     pub fn reject(&mut self, minion: MinionId) {
         self.keys.push((minion, false));
     }
 
-    /// Does what is due. `submitting` says whether new jobs are wanted.
+    /// Advances the operator to the time `now`: handles replies, retries, and begins the next
+    /// operation if it is due. New jobs are submitted only while `submitting` is true.
     pub fn poll(&mut self, now: Duration, masters: &[Rc<Master>], submitting: bool) {
         self.hear_echoes(now);
         self.phase = match std::mem::replace(&mut self.phase, Phase::Idle { until: now }) {
             Phase::Idle { until } if now < until => Phase::Idle { until },
             Phase::Idle { until } => match self.wish(now, submitting) {
-                Some(wish) => self.ask(wish, now, masters),
+                Some(operation) => self.ask(operation, now, masters),
                 None => Phase::Idle { until },
             },
-            Phase::Pause { wish, until } if now < until => Phase::Pause { wish, until },
-            Phase::Pause { wish, .. } => self.ask(wish, now, masters),
-            Phase::Asked { mut wish, requests, master, boot, ticket, since } => {
+            Phase::Pause { wish: operation, until } if now < until => {
+                Phase::Pause { wish: operation, until }
+            }
+            Phase::Pause { wish: operation, .. } => self.ask(operation, now, masters),
+            Phase::Asked { wish: mut operation, requests, master, boot, ticket, since } => {
                 match requests.answer(ticket) {
-                    Some(told) => self.hear(wish, told, now),
+                    Some(response) => self.hear(operation, response, now),
+                    // The master has restarted or is too slow, so the outcome is unknown.
                     None if masters[master].boots.get() != boot
                         || now.saturating_sub(since) > PATIENCE =>
                     {
-                        wish.open = true;
-                        self.pause(wish, now)
+                        operation.open = true;
+                        self.pause(operation, now)
                     }
-                    None => Phase::Asked { wish, requests, master, boot, ticket, since },
+                    None => Phase::Asked { wish: operation, requests, master, boot, ticket, since },
                 }
             }
         };
     }
 
-    /// Writes down what is still open at the end of the simulation.
+    /// Stops the operator at the end of the simulation. An operation still in progress is recorded
+    /// with an unknown outcome.
     pub fn give_up(&mut self) {
         let phase = std::mem::replace(&mut self.phase, Phase::Idle { until: Duration::MAX });
-        if let Phase::Asked { wish, .. } | Phase::Pause { wish, .. } = phase {
-            self.write(*wish, false, LogIndex(0), NEVER);
+        if let Phase::Asked { wish: operation, .. } | Phase::Pause { wish: operation, .. } = phase {
+            self.write(*operation, false, LogIndex(0), NEVER);
         }
     }
 
+    /// Chooses the next operation: a pending key decision, or else a random job. Returns `None` if
+    /// no key is left and `submitting` is false.
     fn wish(&mut self, now: Duration, submitting: bool) -> Option<Box<Wish>> {
-        let mut bytes = [0; 16];
-        let request = |rng: &mut ChaCha8Rng, bytes: &mut [u8; 16]| {
-            rng.fill_bytes(bytes);
-            RequestId::from_bytes(*bytes)
+        let random_request_id = |rng: &mut ChaCha8Rng| {
+            let mut bytes = [0; 16];
+            rng.fill_bytes(&mut bytes);
+            RequestId::from_bytes(bytes)
         };
 
+        // Key decisions come before jobs.
         if let Some((minion, accepts)) = self.keys.last().cloned() {
-            let request = request(&mut self.rng, &mut bytes);
+            let request = random_request_id(&mut self.rng);
             let name = minion.to_string();
             let (ask, op) = if accepts {
                 (Ask::AcceptKey { minion, request }, Op::Accept { minion: name })
@@ -187,7 +201,8 @@ impl Operator {
             return None;
         }
 
-        let request = request(&mut self.rng, &mut bytes);
+        // Draw the job's targets, kind, duration and time to live.
+        let request = random_request_id(&mut self.rng);
         let all = &self.load.minions;
         let count = self.rng.random_range(1..=all.len());
         let minions: BTreeSet<String> = all.sample(&mut self.rng, count).cloned().collect();
@@ -197,7 +212,7 @@ impl Operator {
         let ttl_ms =
             if self.rng.random_bool(0.1) { self.rng.random_range(TTL_MS_SHORT) } else { TTL_MS };
 
-        // Turn by turn, so each of them is short.
+        // Some jobs are batches.
         let is_batch = self.load.batches
             && self.rng.random_bool(if self.load.short_slots { 0.9 } else { 0.2 });
         let batch = is_batch.then(|| {
@@ -207,6 +222,8 @@ impl Operator {
             Batch { size, wait_ms, failhard: false }
         });
 
+        // The minions of a batch run one after another, so the job is made shorter. With
+        // `short_slots`, many jobs instead outlast their slots on purpose.
         let (ttl_ms, seconds) = match (is_batch, self.load.short_slots) {
             (false, _) => (ttl_ms, seconds),
             (true, false) => (TTL_MS, seconds / 10.0),
@@ -239,107 +256,119 @@ impl Operator {
         Some(Box::new(Wish { request, ask, op, begun: now, open: false }))
     }
 
-    /// Asks a master that lives; later, if none does.
-    fn ask(&mut self, mut wish: Box<Wish>, now: Duration, masters: &[Rc<Master>]) -> Phase {
-        let living: Vec<usize> =
-            (0..masters.len()).filter(|at| masters[*at].open.borrow().is_some()).collect();
-        let Some(master) = living.choose(&mut self.rng).copied() else {
-            return self.pause(wish, now);
+    /// Sends the operation's request to a random running master, and returns the next phase. Backs
+    /// off if no master is running.
+    fn ask(&mut self, mut operation: Box<Wish>, now: Duration, masters: &[Rc<Master>]) -> Phase {
+        let running: Vec<usize> =
+            (0..masters.len()).filter(|index| masters[*index].open.borrow().is_some()).collect();
+        let Some(master) = running.choose(&mut self.rng).copied() else {
+            return self.pause(operation, now);
         };
         let Some(requests) =
             masters[master].open.borrow().as_ref().map(|(requests, _)| Rc::clone(requests))
         else {
-            return self.pause(wish, now);
+            return self.pause(operation, now);
         };
 
-        self.ask_twice(&mut wish, master, &living, masters);
-        let ticket = requests.ask(wish.ask.clone());
+        self.ask_twice(&mut operation, master, &running, masters);
+        let ticket = requests.ask(operation.ask.clone());
         let boot = masters[master].boots.get();
-        Phase::Asked { wish, requests, master, boot, ticket, since: now }
+        Phase::Asked { wish: operation, requests, master, boot, ticket, since: now }
     }
 
-    /// Asks another master for the same, perhaps. What the first one refuses may be done all the
-    /// same then.
+    /// Sometimes sends the same request to a running master other than `first`. The operation may
+    /// then take effect even if the first master refuses it.
     fn ask_twice(
         &mut self,
-        wish: &mut Wish,
+        operation: &mut Wish,
         first: usize,
-        living: &[usize],
+        running: &[usize],
         masters: &[Rc<Master>],
     ) {
         if !self.load.doubled || !self.rng.random_bool(DOUBLED) {
             return;
         }
 
-        let others: Vec<usize> = living.iter().copied().filter(|at| *at != first).collect();
+        let others: Vec<usize> = running.iter().copied().filter(|index| *index != first).collect();
         let other = others
             .choose(&mut self.rng)
-            .and_then(|at| Some(Rc::clone(&masters[*at].open.borrow().as_ref()?.0)));
+            .and_then(|index| Some(Rc::clone(&masters[*index].open.borrow().as_ref()?.0)));
         let Some(requests) = other else { return };
-        wish.open = true;
-        let ticket = requests.ask(wish.ask.clone());
-        self.echoes.push(Echo { wish: wish.clone(), requests, ticket });
+        operation.open = true;
+        let ticket = requests.ask(operation.ask.clone());
+        self.echoes.push(Echo { wish: operation.clone(), requests, ticket });
     }
 
-    /// Writes down what was written elsewhere. Whatever else is said there, the first one will say.
+    /// Records the successful replies to duplicate requests in the history. Other replies are
+    /// ignored, because the first master's reply determines the outcome.
     fn hear_echoes(&mut self, now: Duration) {
         let ended = cast::saturating::<i64>(nanos(now));
-        for Echo { wish, requests, ticket } in std::mem::take(&mut self.echoes) {
+        for Echo { wish: operation, requests, ticket } in std::mem::take(&mut self.echoes) {
             match requests.answer(ticket) {
                 Some(Answered::Written(revision, job)) => {
-                    self.write(named(wish, job), true, revision, ended)
+                    self.write(named(operation, job), true, revision, ended)
                 }
                 Some(
                     Answered::Token(_) | Answered::Joined(_) | Answered::Done | Answered::Failed(_),
                 ) => {}
                 // A crashed master never answers.
-                None if now.saturating_sub(wish.begun) > PATIENCE => {}
-                None => self.echoes.push(Echo { wish, requests, ticket }),
+                None if now.saturating_sub(operation.begun) > PATIENCE => {}
+                None => self.echoes.push(Echo { wish: operation, requests, ticket }),
             }
         }
     }
 
-    fn pause(&mut self, wish: Box<Wish>, now: Duration) -> Phase {
+    /// Returns the phase in which the operation is retried after a random delay.
+    fn pause(&mut self, operation: Box<Wish>, now: Duration) -> Phase {
         let until = now + Duration::from_millis(self.rng.random_range(20..500));
-        Phase::Pause { wish, until }
+        Phase::Pause { wish: operation, until }
     }
 
-    fn hear(&mut self, mut wish: Box<Wish>, told: Answered, now: Duration) -> Phase {
+    /// Handles a master's response, and returns the next phase. The operation is either retried, or
+    /// recorded in the history as finished.
+    fn hear(&mut self, mut operation: Box<Wish>, response: Answered, now: Duration) -> Phase {
         let ended = cast::saturating::<i64>(nanos(now));
-        match told {
+        match response {
             Answered::Written(revision, job) => {
-                if matches!(wish.op, Op::Accept { .. } | Op::Reject { .. }) {
+                if matches!(operation.op, Op::Accept { .. } | Op::Reject { .. }) {
                     self.keys.pop();
                 }
-                self.write(named(*wish, job), true, revision, ended);
+                self.write(named(*operation, job), true, revision, ended);
             }
             Answered::Token(_) | Answered::Joined(_) | Answered::Done => {}
             Answered::Failed(failure) => match failure.code {
+                // The write may have been committed, so retry with the same request id.
                 ApiErrorCode::Unknown => {
-                    wish.open = true;
-                    return self.pause(wish, now);
+                    operation.open = true;
+                    return self.pause(operation, now);
                 }
-                // Nothing was written. One in ten gives up at that.
+                // Nothing was written. One submission in ten is abandoned as a definite failure.
                 ApiErrorCode::NoQuorum | ApiErrorCode::Busy
-                    if !wish.open && self.may_give_up(&wish) =>
+                    if !operation.open && self.may_give_up(&operation) =>
                 {
-                    self.write(*wish, false, LogIndex(0), ended);
+                    self.write(*operation, false, LogIndex(0), ended);
                 }
-                // A master that has just come back may not know the minions, or their keys, yet.
+                // Retry. A master that has just restarted may not have the minions or their keys
+                // yet.
                 ApiErrorCode::NoQuorum
                 | ApiErrorCode::Busy
                 | ApiErrorCode::NotFound
                 | ApiErrorCode::NoMatch => {
-                    return self.pause(wish, now);
+                    return self.pause(operation, now);
                 }
                 ApiErrorCode::Invalid
                 | ApiErrorCode::Denied
                 | ApiErrorCode::Forbidden
                 | ApiErrorCode::Conflict
                 | ApiErrorCode::Internal => {
-                    tracing::error!(operator = self.name, request = %wish.request, %failure, "refused for good");
-                    let ended = if wish.open { NEVER } else { ended };
-                    self.write(*wish, false, LogIndex(0), ended);
+                    tracing::error!(
+                        operator = self.name,
+                        request = %operation.request,
+                        %failure,
+                        "refused for good"
+                    );
+                    let ended = if operation.open { NEVER } else { ended };
+                    self.write(*operation, false, LogIndex(0), ended);
                 }
             },
         }
@@ -347,27 +376,29 @@ impl Operator {
         Phase::Idle { until: now + Duration::from_millis(self.rng.random_range(20..600)) }
     }
 
-    /// Keys have to be accepted for anything to happen; of jobs there are many.
-    fn may_give_up(&mut self, wish: &Wish) -> bool {
-        matches!(wish.op, Op::Submit { .. }) && self.rng.random_bool(0.1)
+    /// Decides at random whether to abandon a failed operation. Only job submissions are abandoned,
+    /// because nothing can happen until the keys are accepted.
+    fn may_give_up(&mut self, operation: &Wish) -> bool {
+        matches!(operation.op, Op::Submit { .. }) && self.rng.random_bool(0.1)
     }
 
-    fn write(&self, wish: Wish, ok: bool, revision: LogIndex, ended_ns: i64) {
+    /// Appends the operation to the history. `ended_ns` is [`NEVER`] if its outcome is unknown.
+    fn write(&self, operation: Wish, ok: bool, revision: LogIndex, ended_ns: i64) {
         self.history.push(Operation {
             process: self.name.clone(),
-            op: wish.op,
+            op: operation.op,
             ok,
             revision: revision.0,
-            begun_ns: nanos(wish.begun),
+            begun_ns: nanos(operation.begun),
             ended_ns,
         });
     }
 }
 
-/// The wish with the name of the job that came of it.
-fn named(mut wish: Wish, job: Option<JobId>) -> Wish {
-    if let Op::Submit { jid, .. } = &mut wish.op {
+/// Fills in the id of the job that a submission created. Other operations are returned unchanged.
+fn named(mut operation: Wish, job: Option<JobId>) -> Wish {
+    if let Op::Submit { jid, .. } = &mut operation.op {
         *jid = job.map(|job| job.to_string());
     }
-    wish
+    operation
 }

@@ -1,13 +1,13 @@
-//! One run in a process of its own, so that a double panic, which aborts the process, ends only
-//! that run.
+//! Runs one simulation in a child process, so that a double panic, which aborts the process, ends
+//! only that run.
 //!
 //! ```text
-//!   saltern-sim run --count 25      ── one process a seed ──▶ saltern-sim run --seed N --outcome
-//!   saltern-sim planted             ── one process a run  ──▶   one line of JSON, or an abort, which is a finding
+//!   saltern-sim run --count 25 ── one process per seed ──▶ saltern-sim run --seed N --outcome
+//!   saltern-sim planted        ── one process per run  ──▶   prints one line of JSON, or aborts
 //! ```
 //!
-//! **It refuses** to count a process that was killed from outside as a finding: only an abort is
-//! the run's own doing.
+//! An abort counts as a violation. A process that was killed from outside does not, because the
+//! simulation did not cause that.
 
 use crate::many::Outcome;
 use crate::world::Options;
@@ -18,10 +18,11 @@ use std::path::Path;
 use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
-/// What a process ends of that panics while it panics.
+/// The signal that ends a process which panics while it is already panicking.
 const SIGABRT: i32 = 6;
 
-/// An outcome without what was asked for: the other process knows that.
+/// The summary of a run as the child process prints it. It omits the options, which the parent
+/// already has.
 #[derive(Debug, Serialize, Deserialize)]
 struct Summary {
     broken: Vec<String>,
@@ -31,31 +32,33 @@ struct Summary {
     simulated: Duration,
 }
 
-/// An outcome as the line that [`outcome`] reads.
+/// Serializes a run's summary as the line of JSON that [`run_in_child_process`] reads from its
+/// child.
 pub fn line(outcome: &Outcome) -> String {
     let Outcome { options: _, broken, is_empty, operations, digest, simulated } = outcome.clone();
     serde_json::json!(Summary { broken, is_empty, operations, digest, simulated }).to_string()
 }
 
-/// Runs one in a process of its own; `program` is `saltern-jepsen`.
+/// Runs one simulation in a child process of `program`, the simulation's executable, and returns
+/// its summary. An abort of the child is reported as a violation.
 ///
-/// # Errors
-///
-/// If it cannot be started, or ended without an outcome and not by an abort.
+/// Fails if the child cannot be started, or if it exits without a summary for any reason but an
+/// abort.
 pub fn outcome(program: &Path, options: Options) -> Result<Outcome> {
-    // What replays a run is what runs it.
+    // The options display as the command line that replays the run.
     let replay = options.to_string();
     let mut command = Command::new(program);
     command.args(replay.split(' ').skip(1)).arg("--outcome").stdin(Stdio::null());
     read(options, &command.output()?)
 }
 
-/// What came of a process that ended.
+/// Builds a run's summary from the output of its child process, and forwards the child's standard
+/// error. Fails if the child neither printed a summary nor aborted.
 fn read(options: Options, output: &Output) -> Result<Outcome> {
-    let said = String::from_utf8_lossy(&output.stderr);
-    eprint!("{said}");
-    if let Ok(told) = serde_json::from_slice(&output.stdout) {
-        let Summary { broken, is_empty, operations, digest, simulated } = told;
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    eprint!("{stderr}");
+    if let Ok(summary) = serde_json::from_slice(&output.stdout) {
+        let Summary { broken, is_empty, operations, digest, simulated } = summary;
         return Ok(Outcome { options, broken, is_empty, operations, digest, simulated });
     }
 
@@ -66,7 +69,7 @@ fn read(options: Options, output: &Output) -> Result<Outcome> {
         )));
     }
 
-    let broken = vec![format!("the process aborted: {}", first_panic(&said))];
+    let broken = vec![format!("the process aborted: {}", first_panic(&stderr))];
     Ok(Outcome {
         options,
         broken,
@@ -77,14 +80,16 @@ fn read(options: Options, output: &Output) -> Result<Outcome> {
     })
 }
 
-/// The first panic that a process told of, in one line: its place, and what it said.
-fn first_panic(said: &str) -> String {
-    let mut lines = said.lines().skip_while(|line| !line.contains("panicked at"));
-    let place =
-        lines.next().and_then(|line| line.split_once("panicked at")).map(|(_, place)| place.trim());
-    let words = lines.next().unwrap_or_default();
-    place.map_or("it said nothing".into(), |place| {
-        format!("panic: {words}, at {}", place.trim_end_matches(':'))
+/// Extracts the first panic's message and location from a process's standard error, as one line.
+fn first_panic(stderr: &str) -> String {
+    let mut lines = stderr.lines().skip_while(|line| !line.contains("panicked at"));
+    let location = lines
+        .next()
+        .and_then(|line| line.split_once("panicked at"))
+        .map(|(_, location)| location.trim());
+    let message = lines.next().unwrap_or_default();
+    location.map_or("it said nothing".into(), |location| {
+        format!("panic: {message}, at {}", location.trim_end_matches(':'))
     })
 }
 
@@ -93,9 +98,9 @@ mod tests {
     use super::*;
     use crate::Nemesis;
 
-    /// What comes of a process that does this.
-    fn of_process(lines: &str) -> Result<Outcome> {
-        let output = Command::new("sh").args(["-c", lines]).output().expect("it starts");
+    /// Runs a shell script as if it were a simulation's child process, and parses its output.
+    fn of_process(script: &str) -> Result<Outcome> {
+        let output = Command::new("sh").args(["-c", script]).output().expect("it starts");
         read(Options::new(Nemesis::Classic, 9), &output)
     }
 
@@ -105,10 +110,11 @@ mod tests {
         let broken = vec!["it's broken".into()];
         let digest = [7; 32];
         let simulated = Duration::from_millis(1_234);
-        let whole = Outcome { options, broken, is_empty: false, operations: 5, digest, simulated };
-        let told =
-            of_process(&format!("cat <<'END'\n{}\nEND\nexit 1", line(&whole))).expect("an outcome");
-        assert_eq!(told, whole);
+        let original =
+            Outcome { options, broken, is_empty: false, operations: 5, digest, simulated };
+        let received = of_process(&format!("cat <<'END'\n{}\nEND\nexit 1", line(&original)))
+            .expect("an outcome");
+        assert_eq!(received, original);
     }
 
     #[test]

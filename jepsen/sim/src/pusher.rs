@@ -1,8 +1,10 @@
-//! Operators who push files at the same time, and what must hold of their revisions (P12).
+//! Simulates operators who push files concurrently, and checks the resulting revisions (promise
+//! P12).
 //!
-//! A push reads the list of numbers in the current revision at any master, and makes a revision
-//! with its own number appended. So the last list tells every push that won, in order. The list
-//! stands in the tree twice: half a tree would show two that differ.
+//! A push goes to a random master. It reads the list of numbers in the current revision and creates
+//! a revision with its own number appended. The final list therefore names every push that
+//! succeeded, in order. The list is stored twice in the tree, so a partly written tree would show
+//! two copies that differ.
 
 use crate::check::Violation;
 use crate::history::{History, Op};
@@ -21,12 +23,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Pushes under way at one time.
+/// The maximum number of pushes in flight at once.
 const PUSHES_MAX: usize = 4;
 
-/// How long after the loss of a disk a revision may become current that had a copy on it.
+/// The time for which a master that lost its disk still counts as holding a copy of a new revision.
+/// The master may have confirmed its copy just before the loss.
 const CONFIRMATION_COUNTS: Duration = Duration::from_secs(15);
 
+/// A push whose reply is outstanding.
 struct Push {
     number: u64,
     requests: Rc<Requests>,
@@ -35,55 +39,68 @@ struct Push {
     boot: u64,
 }
 
-/// What the operators were told.
+/// The definite replies to pushes, by push number. Pushes with an unknown outcome are in neither
+/// set.
 #[derive(Debug, Clone, Default)]
 pub struct Told {
-    /// Pushes that were acknowledged.
+    /// The pushes that a master acknowledged.
     pub acknowledged: BTreeSet<u64>,
-    /// Pushes of which a master said that nothing changed.
+    /// The pushes that a master refused, reporting that nothing was changed.
     pub refused: BTreeSet<u64>,
 }
 
 impl Told {
-    /// What is wrong with the `list` that `master` has in the end.
+    /// Checks the final `list` of push numbers on `master`. Returns a violation for each
+    /// acknowledged push that is missing and for each refused push that is present.
     pub fn judge(&self, master: &str, list: &[u64]) -> Vec<Violation> {
-        let lost = self.acknowledged.iter().filter(|number| !list.contains(number));
-        let lost = lost.map(|number| Violation::Lost {
-            what: format!("push {number}"),
-            master: master.into(),
-        });
-        let made = self.refused.iter().filter(|number| list.contains(number));
-        lost.chain(made.map(|number| {
-            Violation::Files(format!("{master} has push {number}, which was refused"))
-        }))
-        .collect()
+        let mut violations = Vec::new();
+        for number in self.acknowledged.iter().filter(|number| !list.contains(number)) {
+            let what = format!("push {number}");
+            violations.push(Violation::Lost { what, master: master.into() });
+        }
+        for number in self.refused.iter().filter(|number| list.contains(number)) {
+            let reason = format!("{master} has push {number}, which was refused");
+            violations.push(Violation::Files(reason));
+        }
+        violations
     }
 }
 
-/// Pushes and watches.
+/// A simulated client that pushes files concurrently and checks that the revisions are replicated.
 pub struct Pusher {
     rng: ChaCha8Rng,
     history: History,
+    /// The number of pushes started so far, which is also the number of the latest one.
     begun: u64,
     next_at: Duration,
     open: Vec<Push>,
     told: Told,
-    /// Revisions that were seen to be current.
+    /// The revisions that have been current on some master.
     seen: BTreeSet<ObjectId>,
-    /// When each master last lost its revisions.
+    /// The time at which each master last lost its stored revisions.
     emptied: BTreeMap<Host, Duration>,
-    /// What was broken so far.
+    /// The violations found so far.
     pub found: BTreeSet<Violation>,
 }
 
 impl Pusher {
-    /// Before the first push.
+    /// Creates a client that has not pushed anything yet.
     pub fn new(rng: ChaCha8Rng, history: History) -> Self {
-        let (begun, next_at, open, told, seen, emptied, found) = Default::default();
-        Self { rng, history, begun, next_at, open, told, seen, emptied, found }
+        Self {
+            rng,
+            history,
+            begun: 0,
+            next_at: Duration::ZERO,
+            open: Vec::new(),
+            told: Told::default(),
+            seen: BTreeSet::new(),
+            emptied: BTreeMap::new(),
+            found: BTreeSet::new(),
+        }
     }
 
-    /// After a step. `pushing`: whether new pushes begin.
+    /// Handles replies, starts a new push if one is due and `pushing` is true, and checks the
+    /// replication of new revisions. Call it after every simulation step.
     pub fn poll(&mut self, now: Duration, masters: &[Rc<Master>], pushing: bool) {
         for push in std::mem::take(&mut self.open) {
             match push.requests.answer(push.ticket) {
@@ -94,7 +111,7 @@ impl Pusher {
         }
 
         if pushing && now >= self.next_at && self.open.len() < PUSHES_MAX {
-            // Every third one has a rival in the next step.
+            // One push in three is followed by a competing push in the very next step.
             let pause =
                 if self.rng.random_ratio(1, 3) { 0 } else { self.rng.random_range(50..600) };
             self.next_at = now + Duration::from_millis(pause);
@@ -104,7 +121,8 @@ impl Pusher {
         self.count_copies(now, masters);
     }
 
-    /// Whether every push has ended, and every master holds every usable revision.
+    /// Returns whether no push is in flight and every master holds an intact copy of every usable
+    /// revision.
     pub fn is_settled(&self, masters: &[Rc<Master>]) -> bool {
         let has_all = |master: &Rc<Master>| {
             usable(master).is_subset(&held(master)) && master.files.verify().is_ok()
@@ -112,7 +130,10 @@ impl Pusher {
         self.open.is_empty() && masters.iter().all(has_all)
     }
 
-    /// Reads every usable revision on every master.
+    /// Performs the final checks, and adds any failures to the violations.
+    ///
+    /// Every master must be able to read every usable revision, and its current list must match the
+    /// replies to the pushes. At least one push must have succeeded and one must have been refused.
     pub fn read_all(&mut self, masters: &[Rc<Master>]) {
         for master in masters {
             let name = master.host.name();
@@ -130,6 +151,7 @@ impl Pusher {
         }
     }
 
+    /// Sends a new push to a random master. Does nothing if that master is down.
     fn begin(&mut self, masters: &[Rc<Master>]) {
         let Some(master) = masters.choose(&mut self.rng) else { return };
         let Some((requests, _)) = master.open.borrow().clone() else { return };
@@ -145,8 +167,10 @@ impl Pusher {
         });
     }
 
-    fn hear(&mut self, push: &Push, answer: Answered, now: Duration) {
-        let failure = if let Answered::Failed(failure) = answer { Some(failure) } else { None };
+    /// Records the reply to a push in the results and in the history. An `Internal` error means
+    /// that the master read a partly written tree, which is a violation.
+    fn hear(&mut self, push: &Push, response: Answered, now: Duration) {
+        let failure = if let Answered::Failed(failure) = response { Some(failure) } else { None };
         match &failure {
             None => _ = self.told.acknowledged.insert(push.number),
             Some(failure) if failure.code == ApiErrorCode::Unknown => {}
@@ -160,61 +184,68 @@ impl Pusher {
         self.history.note(push.master.host.name(), op, 0, now);
     }
 
-    /// At the first moment at which any master calls a revision current, the disks of a majority
-    /// have it.
+    /// Checks that a majority of the masters have a revision on disk at the first moment at which
+    /// any master reports it as current.
     fn count_copies(&mut self, now: Duration, masters: &[Rc<Master>]) {
         for master in masters.iter().filter(|master| master.lost_files.take()) {
             self.emptied.insert(master.host, now);
         }
 
         for master in masters {
-            let Some(commit) = current(master).filter(|commit| self.seen.insert(*commit)) else {
+            // Check each revision only when it first becomes current.
+            let Some(commit) = current(master) else { continue };
+            if !self.seen.insert(commit) {
                 continue;
-            };
+            }
 
             let needed = majority(
                 consensus(master)
                     .map_or(0, |consensus| consensus.group().leader_state().voters.len()),
             );
-            let was_emptied = |other: &Master| {
+            let lost_disk_recently = |other: &Master| {
                 self.emptied.get(&other.host).is_some_and(|at| now < *at + CONFIRMATION_COUNTS)
             };
             let copies = masters
                 .iter()
-                .filter(|other| held(other).contains(&commit) || was_emptied(other))
+                .filter(|other| held(other).contains(&commit) || lost_disk_recently(other))
                 .count();
 
             if copies < needed {
-                let cause = format!(
+                let reason = format!(
                     "{} is current on {} with {copies} of {needed} copies",
                     commit.short(),
                     master.host
                 );
-                self.found.insert(Violation::Files(cause));
+                self.found.insert(Violation::Files(reason));
             }
         }
     }
 }
 
-/// Whether a master holds nothing but what is usable.
+/// Returns whether `master` stores no revisions of files other than the usable ones, that is, the
+/// recent ones and those that open jobs name.
 pub fn is_cleaned_up(master: &Master) -> bool {
     held(master).is_subset(&usable(master))
 }
 
+/// Returns the master's consensus handle, or `None` if the master is down.
 fn consensus(master: &Master) -> Option<Consensus> {
     master.open.borrow().as_ref().map(|(_, consensus)| consensus.clone())
 }
 
+/// Returns the current revision of files in the base environment, according to `master`.
 fn current(master: &Master) -> Option<ObjectId> {
     consensus(master)?.tables().revisions().files.get(&Environment::base()).copied()
 }
 
+/// Returns the revisions of files that jobs may still use, according to `master`.
 fn usable(master: &Master) -> BTreeSet<ObjectId> {
     consensus(master)
         .map(|consensus| consensus.tables().usable(TreeKind::Files))
         .unwrap_or_default()
 }
 
+/// Returns the revisions of files that `master` has on disk.
 fn held(master: &Master) -> BTreeSet<ObjectId> {
     master.files.held().unwrap_or_default()
 }

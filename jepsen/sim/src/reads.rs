@@ -1,4 +1,4 @@
-//! Reads everything that one master holds, at the end of a run.
+//! Reads a master's final tables into the history at the end of a run, for the checker.
 
 use crate::history::{History, JobSeen, Op};
 use crate::operator::TTL_MS;
@@ -9,57 +9,61 @@ use saltern_wire::catalog::{self, Flag, Runner};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Jobs that are read: far more than a run submits.
+/// The maximum number of jobs to read. It is far more than a run submits.
 const JOBS_MAX: usize = 100_000;
 
-/// Writes down every job, every key and a digest of every row of `state`, which the master `name`
-/// holds.
+/// Records every job, every key and a digest of all rows of `tables` in the history, as read from
+/// the master `name` at time `at`.
+///
+/// Fails if the tables cannot be read.
 pub fn read_all(
-    state: &Tables,
+    tables: &Tables,
     name: &str,
     at: Duration,
     history: &History,
 ) -> Result<(), StoreError> {
-    let revision = state.revision().0;
-    for summary in state.jobs(None, JOBS_MAX, false)?.into_iter().rev() {
+    let revision = tables.revision().0;
+    for summary in tables.jobs(None, JOBS_MAX, false)?.into_iter().rev() {
         let jid = summary.jid.to_string();
-        if let Some(job) = job_seen(state, &summary)? {
+        if let Some(job) = job_seen(tables, &summary)? {
             history.note(name, Op::ReadJob { jid, job }, revision, at);
         }
     }
 
     let keys =
-        state.keys().into_iter().map(|key| (key.minion.to_string(), word(&key.state))).collect();
+        tables.keys().into_iter().map(|key| (key.minion.to_string(), word(&key.state))).collect();
     history.note(name, Op::ReadKeys { keys }, revision, at);
-    let digest = hex::encode(state.digest()?);
+    let digest = hex::encode(tables.digest()?);
     history.note(name, Op::ReadDigest { digest }, revision, at);
     Ok(())
 }
 
-/// An enum's name as it stands on the wire.
+/// Returns the serialized name of an enum's variant.
 fn word(value: &impl serde::Serialize) -> String {
     match serde_json::to_value(value) {
-        Ok(serde_json::Value::String(word)) => word,
+        Ok(serde_json::Value::String(name)) => name,
         Ok(other) => other.to_string(),
         Err(error) => error.to_string(),
     }
 }
 
-/// A job as this master holds it.
-fn job_seen(state: &Tables, summary: &JobSummary) -> Result<Option<JobSeen>, StoreError> {
-    let Some(record) = state.job(&summary.jid)? else { return Ok(None) };
+/// Reads one job from a master's tables in the form that the checker needs. Returns `None` if the
+/// job does not exist.
+fn job_seen(tables: &Tables, summary: &JobSummary) -> Result<Option<JobSeen>, StoreError> {
+    let Some(record) = tables.job(&summary.jid)? else { return Ok(None) };
     let name = |ordinal: u32| {
-        state.name_of(Ordinal(ordinal)).map_or(ordinal.to_string(), |id| id.to_string())
+        tables.name_of(Ordinal(ordinal)).map_or(ordinal.to_string(), |id| id.to_string())
     };
-    let progress = state
+    let progress = tables
         .progress(&summary.jid)?
         .into_iter()
         .map(|(_, minion, progress)| (minion.to_string(), word(&progress)));
 
+    // Describe each return as text, so that the checker can compare masters.
     let mut returns = BTreeMap::new();
     let mut conflicts = 0;
-    for held in state.returns(&summary.jid)? {
-        let outcome = &held.outcome;
+    for recorded in tables.returns(&summary.jid)? {
+        let outcome = &recorded.outcome;
         let text = format!(
             "{} {} {} {}",
             word(&outcome.kind),
@@ -68,8 +72,8 @@ fn job_seen(state: &Tables, summary: &JobSummary) -> Result<Option<JobSeen>, Sto
             outcome.value
         );
 
-        conflicts += state.conflicts_of(&summary.jid, held.ordinal)?;
-        returns.insert(held.minion.to_string(), text);
+        conflicts += tables.conflicts_of(&summary.jid, recorded.ordinal)?;
+        returns.insert(recorded.minion.to_string(), text);
     }
 
     Ok(Some(JobSeen {

@@ -1,9 +1,9 @@
-//! The request queue of one simulated master, for the operators, who stand outside the simulated
-//! network.
+//! The request queue of one simulated master. It replaces the HTTP API for the operators, who run
+//! outside the simulated network.
 //!
 //! ```text
-//!   operator ──── Ask ────▶ Requests ──▶ a task on the master's machine ──▶ the same calls that its API makes
-//!            ◀─ Answered ──              gone with the machine when it crashes: then no answer comes
+//!   operator ── request ───▶ queue ──▶ task on the master's machine ──▶ the calls of the API
+//!            ◀─ response ──            (dies when the machine crashes, so no response comes)
 //! ```
 
 use saltern_consensus::handle::{Consensus, ProposeError, ProposeRequest};
@@ -22,97 +22,98 @@ use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 use tokio::sync::Notify;
 
-/// How long a join token lives: longer than the beginning of any simulation.
+/// The lifetime of a join token, in milliseconds. It is longer than the set-up of any simulation.
 const TOKEN_TTL_MS: u64 = 600_000;
 
-/// Something that an operator wants.
+/// A request from a simulated operator to a master.
 #[derive(Debug, Clone)]
 pub enum Ask {
-    /// A join token.
+    /// Creates a join token.
     Token {
-        /// Names it.
+        /// The id that makes retries of this request idempotent.
         request: RequestId,
     },
-    /// Become a master.
+    /// Adds a new master to the cluster.
     Join {
-        /// What the joiner sends.
+        /// The request of the joining master.
         join: Box<JoinRequest>,
-        /// Names the write.
+        /// The id that makes retries of this request idempotent.
         request: RequestId,
     },
-    /// Accept the key of a minion.
+    /// Accepts the key of a minion.
     AcceptKey {
-        /// Which.
+        /// The minion whose key is accepted.
         minion: MinionId,
-        /// Names the write.
+        /// The id that makes retries of this request idempotent.
         request: RequestId,
     },
-    /// Reject the key of a minion.
+    /// Rejects the key of a minion.
     RejectKey {
-        /// Which.
+        /// The minion whose key is rejected.
         minion: MinionId,
-        /// Names the write.
+        /// The id that makes retries of this request idempotent.
         request: RequestId,
     },
-    /// A fresh id for a master whose disk was damaged.
+    /// Issues a new id to a master whose disk was damaged.
     Rejoin {
-        /// Its former id.
+        /// The master's former id.
         gone: MasterId,
-        /// Who it is.
+        /// The master's request, which proves its identity.
         rejoin: Box<RejoinRequest>,
     },
-    /// Change what a master is for.
+    /// Changes the role of a master in the cluster.
     Change {
-        /// How.
+        /// The membership change to make.
         change: MemberRequest,
-        /// Names the write.
+        /// The id that makes retries of this request idempotent.
         request: RequestId,
     },
-    /// Have another master lead.
+    /// Transfers leadership to another master.
     HandOver,
-    /// Push a revision with one more number in its list.
+    /// Pushes a revision of files in which one number is appended to the list of pushes.
     Append {
-        /// The number.
+        /// The number to append.
         number: u64,
     },
-    /// Push the files or the pillar for runs of states.
+    /// Pushes new files (for an even number) or a new pillar (for an odd one) for state runs.
     Publish {
-        /// What its files hold.
+        /// The number that is written into every file of the tree.
         number: u64,
     },
-    /// Open a job.
+    /// Submits a job.
     Submit {
         /// The job.
         submit: Box<Submit>,
-        /// Who asks.
+        /// The user that is recorded in the job.
         user: String,
-        /// Names the write.
+        /// The id that makes retries of this request idempotent.
         request: RequestId,
     },
 }
 
-/// What an operator is told.
+/// A master's response to a simulated operator.
 #[derive(Debug, Clone)]
 pub enum Answered {
     /// The secret of a join token.
     Token(JoinSecret),
-    /// The joiner's papers.
+    /// The credentials that were granted to a joining master.
     Joined(Box<JoinGrant>),
-    /// It is as was asked for.
+    /// The request succeeded and has no result.
     Done,
-    /// It is written; a job has a name.
+    /// The write was committed at this log index. A job submission also returns the job id.
     Written(LogIndex, Option<JobId>),
-    /// It is not, or the outcome is unknown.
+    /// The request failed, or its outcome is unknown.
     Failed(ApiError),
 }
 
-/// One answer that is waited for.
+/// The number that identifies a queued request, with which the operator collects the response.
 pub type Ticket = u64;
 
-/// Asks and answers of one boot of one master.
+/// The queued requests and uncollected responses of one master during one boot.
 #[derive(Default)]
 pub struct Requests {
     inner: RefCell<Inner>,
+    /// The signal that wakes the master's task when a request is queued.
     rung: Notify,
 }
 
@@ -124,50 +125,53 @@ struct Inner {
 }
 
 impl Requests {
-    /// Hands something in.
-    pub fn ask(&self, ask: Ask) -> Ticket {
+    /// Queues a request for the master, and returns the ticket for its response.
+    pub fn ask(&self, request: Ask) -> Ticket {
         let mut inner = self.inner.borrow_mut();
         inner.next += 1;
         let ticket = inner.next;
-        inner.asks.push_back((ticket, ask));
+        inner.asks.push_back((ticket, request));
         self.rung.notify_one();
         ticket
     }
 
-    /// The answer, if there is one by now.
+    /// Removes and returns the response for `ticket`, or returns `None` if the master has not
+    /// responded yet.
     pub fn answer(&self, ticket: Ticket) -> Option<Answered> {
         self.inner.borrow_mut().answers.remove(&ticket)
     }
 
+    /// Waits for the next queued request.
     async fn next(&self) -> (Ticket, Ask) {
         loop {
-            if let Some(asked) = self.inner.borrow_mut().asks.pop_front() {
-                return asked;
+            if let Some(queued) = self.inner.borrow_mut().asks.pop_front() {
+                return queued;
             }
             self.rung.notified().await;
         }
     }
 }
 
-/// Serves a master's requests for as long as its machine runs.
+/// Serves a master's request queue until its machine goes down. Each request runs in its own task.
 pub async fn serve(requests: Rc<Requests>, node: Rc<Node>) {
     loop {
-        let (ticket, ask) = requests.next().await;
+        let (ticket, request) = requests.next().await;
         let requests = Rc::clone(&requests);
         let node = Rc::clone(&node);
         tokio::task::spawn_local(async move {
-            let told = answer(&node, ask).await.unwrap_or_else(Answered::Failed);
-            requests.inner.borrow_mut().answers.insert(ticket, told);
+            let response = answer(&node, request).await.unwrap_or_else(Answered::Failed);
+            requests.inner.borrow_mut().answers.insert(ticket, response);
         });
     }
 }
 
-async fn answer(node: &Node, ask: Ask) -> Result<Answered, ApiError> {
-    match ask {
+/// Carries out one operator request on a master, with the same calls that the HTTP API makes.
+async fn answer(node: &Node, message: Ask) -> Result<Answered, ApiError> {
+    match message {
         Ask::Token { request } => {
-            let wanted = JoinTokenRequest { ttl_ms: TOKEN_TTL_MS, uses: 1 };
+            let options = JoinTokenRequest { ttl_ms: TOKEN_TTL_MS, uses: 1 };
             let (view, _) =
-                create_token(&node.consensus, None, &node.credentials, &wanted, request).await?;
+                create_token(&node.consensus, None, &node.credentials, &options, request).await?;
             let token = token::read(&view.token).map_err(|error| {
                 ApiError::new(ApiErrorCode::Internal, format!("its own token: {error}"))
             })?;
@@ -211,6 +215,10 @@ async fn answer(node: &Node, ask: Ask) -> Result<Answered, ApiError> {
     }
 }
 
+/// Accepts or rejects the key that `minion` has presented, and waits for the commit.
+///
+/// Fails with `NotFound` if the master has no such key, with `Conflict` if the state machine
+/// refuses the change, or if the proposal fails.
 async fn decide_key(
     consensus: &Consensus,
     minion: MinionId,
@@ -233,6 +241,7 @@ async fn decide_key(
     }
 }
 
+/// Converts a failed proposal to the error that the API would return.
 fn proposed(error: ProposeError) -> ApiError {
     let code = match &error {
         ProposeError::NoQuorum => ApiErrorCode::NoQuorum,

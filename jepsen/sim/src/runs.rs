@@ -1,8 +1,9 @@
-//! State runs while files and pillar move on, and what must hold of them (P11).
+//! Checks that a state run uses exactly the revisions that its job names, while new files and
+//! pillar are being pushed (promise P11).
 //!
-//! Every file of a tree holds the tree's number, and a run returns the numbers that it saw. The
-//! same files always give the same revision, so each number can be held against the revision that
-//! the job names.
+//! Every pushed tree has a number, which is written into its files. A state run returns the numbers
+//! that it read. The same files always give the same revision, so each number can be turned back
+//! into a revision and compared with the one in the job.
 
 use crate::check::Violation;
 use saltern_fileserver::Files;
@@ -15,11 +16,13 @@ use saltern_wire::files::{Environment, ObjectId, TreeKind};
 use saltern_wire::job::OutcomeKind;
 use saltern_wire::{LogIndex, Value};
 
-/// The SLS that operators apply.
+/// The name of the SLS that the operators apply.
 pub const SLS: &str = "run";
 
-/// The template asks the host first, so its include is fetched after the first state has acted. The
-/// diff shows all numbers.
+/// The paths and contents of the state tree, in which `NUMBER` is replaced by the tree's number.
+///
+/// The template queries the host first, so its include is fetched only after the first state has
+/// been applied. The diff of the second state shows all numbers that the run read.
 const FILES: &[(&str, &str)] = &[
     (
         "run.sls",
@@ -36,10 +39,13 @@ const FILES: &[(&str, &str)] = &[
 
 const PILLAR: &[(&str, &str)] = &[("top.sls", "base: {'*': [all]}"), ("all.sls", "number: NUMBER")];
 
-/// Numbers that a run sees.
+/// The count of tree numbers in the diff of a complete state run.
 const NUMBERS: usize = 5;
 
-/// Writes the tree with this number. Gives its revision.
+/// Writes the state tree or the pillar tree with `number` in its files to `repository`, and returns
+/// its commit.
+///
+/// Fails if the repository cannot be written.
 pub fn write(
     repository: &dyn Repository,
     tree: TreeKind,
@@ -54,7 +60,11 @@ pub fn write(
     )
 }
 
-/// Makes the files current that have an even `number`, or the pillar that has an odd one.
+/// Pushes a tree with `number` in its files and makes it current. An even number gives a state tree
+/// and an odd one a pillar tree. Returns the log index of the commit.
+///
+/// Fails with `Busy` if the tree cannot be written, and also fails if the new revision cannot be
+/// committed.
 pub async fn publish(files: &Files, number: u64) -> Result<LogIndex, ApiError> {
     let tree = if number.is_multiple_of(2) { TreeKind::Files } else { TreeKind::Pillar };
     let environment = Environment::base();
@@ -90,42 +100,50 @@ pub async fn publish(files: &Files, number: u64) -> Result<LogIndex, ApiError> {
     files.advance(None, advance, None).await
 }
 
-/// Judges every run that `tables` hold, but for those from before the first pushes and those whose
-/// minion crashed.
+/// Checks that every state run in `tables` used only the revisions that its job names, and returns
+/// the violations. It is also a violation if there is no run to check.
+///
+/// Jobs from before the first pushes, and runs that a minion's crash interrupted, are skipped.
+///
+/// Fails if the tables cannot be read.
 pub fn judge_all(tables: &Tables) -> Result<Vec<Violation>, StoreError> {
-    let mut found = Vec::new();
-    let mut judged = 0;
+    let mut violations = Vec::new();
+    let mut checked = 0;
     for summary in tables.jobs(None, 100_000, false)? {
-        let named =
+        let revisions =
             tables.signed_job(&summary.jid)?.and_then(|signed| signed.peek().ok()?.revisions);
-        let Some(named) = named.filter(|named| !named.files.is_empty() && !named.pillar.is_empty())
+        let Some(revisions) = revisions
+            .filter(|revisions| !revisions.files.is_empty() && !revisions.pillar.is_empty())
         else {
             continue;
         };
 
-        for held in tables
+        for recorded in tables
             .returns(&summary.jid)?
             .iter()
-            .filter(|held| held.outcome.kind != OutcomeKind::Interrupted)
+            .filter(|recorded| recorded.outcome.kind != OutcomeKind::Interrupted)
         {
-            judged += 1;
-            let wrong = |cause| Violation::Outcome {
-                jid: held.jid.to_string(),
-                minion: held.minion.to_string(),
+            checked += 1;
+            let to_violation = |cause| Violation::Outcome {
+                jid: recorded.jid.to_string(),
+                minion: recorded.minion.to_string(),
                 cause,
             };
-            found.extend(judge(&named, &held.outcome.value).err().map(wrong));
+            violations.extend(judge(&revisions, &recorded.outcome.value).err().map(to_violation));
         }
     }
 
-    found
-        .extend((judged == 0).then(|| Violation::Empty("no run of states came to its end".into())));
-    Ok(found)
+    if checked == 0 {
+        violations.push(Violation::Empty("no run of states came to its end".into()));
+    }
+    Ok(violations)
 }
 
-/// Fails unless the run that gave `returned` saw all numbers, and only those of the revisions
-/// `named`.
-pub fn judge(named: &Revisions, returned: &Value) -> Result<(), String> {
+/// Checks the return value of one state run against the `revisions` that its job names.
+///
+/// Fails with a description if the run's diff lacks some tree numbers, or has one that belongs to
+/// another revision.
+pub fn judge(revisions: &Revisions, returned: &Value) -> Result<(), String> {
     let diff =
         returned["file_|-second_|-/out_|-managed"]["changes"]["diff"].as_str().unwrap_or_default();
     let seen: Vec<(&str, &str)> =
@@ -134,11 +152,11 @@ pub fn judge(named: &Revisions, returned: &Value) -> Result<(), String> {
         return Err(format!("P11: the run is not whole: {returned}"));
     }
 
+    // Rebuild the tree of each number to learn its commit.
     for (tree, number) in seen {
         let tree: TreeKind = tree.parse().unwrap_or_default();
-        if write(&MemoryRepository::default(), tree, number).ok().as_ref()
-            != named.of(tree).get(&Environment::base())
-        {
+        let used = write(&MemoryRepository::default(), tree, number).ok();
+        if used.as_ref() != revisions.of(tree).get(&Environment::base()) {
             return Err(format!("P11: it used {tree} {number}, which its job does not name"));
         }
     }

@@ -1,7 +1,8 @@
-//! The seeds that found something once (`jepsen/seeds.txt`): read by every run of the tests, and
-//! extended by a run that finds another.
+//! The regression seeds in `jepsen/seeds.txt`, each of which once found a bug. The tests replay all
+//! of them, and a run that finds a new violation appends its seed.
 //!
-//! **Invariant.** A run is kept once, on a line of its own that nothing else is written into.
+//! **Invariant.** Each run is stored once, on its own line, even if several processes append at the
+//! same time.
 
 use crate::many::Outcome;
 use crate::world::Options;
@@ -9,35 +10,35 @@ use std::fs::OpenOptions;
 use std::io::{Result, Write};
 use std::path::Path;
 
-/// Letters of what was broken that are kept beside its seed.
+/// The maximum number of characters of a violation that are stored next to its seed.
 const LETTERS_MAX: usize = 160;
 
-/// The runs that found something once.
+/// Returns the options of all runs in `jepsen/seeds.txt`, as of compile time.
 pub fn kept() -> Vec<Options> {
     read(include_str!("../../seeds.txt"))
 }
 
-/// `NEMESIS SEED` a line and, where it was not the usual number, how many faults.
+/// Parses lines of the form `NEMESIS SEED [FAULTS]`, in which `#` starts a comment. Lines that do
+/// not parse are skipped.
 fn read(text: &str) -> Vec<Options> {
-    let kept = text.lines().filter_map(|line| {
-        let mut words = line.split('#').next()?.split_whitespace();
-        let options = Options::new(words.next()?.parse().ok()?, words.next()?.parse().ok()?);
-        let faults = words.next().map_or(Some(options.faults), |faults| faults.parse().ok())?;
+    let runs = text.lines().filter_map(|line| {
+        let mut fields = line.split('#').next()?.split_whitespace();
+        let options = Options::new(fields.next()?.parse().ok()?, fields.next()?.parse().ok()?);
+        let faults = fields.next().map_or(Some(options.faults), |faults| faults.parse().ok())?;
         Some(Options { faults, ..options })
     });
-    kept.collect()
+    runs.collect()
 }
 
-/// Keeps a run that broke something in the file at `path`, for ever. False if it is there, broke
-/// nothing, or was broken on purpose.
+/// Appends a failed run to the seeds file at `path`. Returns `false` without writing if the run
+/// passed, had a planted bug, or is already in the file.
 ///
-/// # Errors
-///
-/// If the file cannot be read or written.
+/// Fails if the file cannot be read or written.
 pub fn keep(path: &Path, outcome: &Outcome) -> Result<bool> {
-    let Some(what) = outcome.broken.first().filter(|_| outcome.options.planted.is_none()) else {
+    let Some(violation) = outcome.broken.first() else { return Ok(false) };
+    if outcome.options.planted.is_some() {
         return Ok(false);
-    };
+    }
 
     let text = std::fs::read_to_string(path)?;
     if read(&text).contains(&outcome.options) {
@@ -45,11 +46,11 @@ pub fn keep(path: &Path, outcome: &Outcome) -> Result<bool> {
     }
 
     let Options { nemesis, seed, faults, planted: _ } = outcome.options;
-    let what: String = what.replace(['\n', '#'], " ").chars().take(LETTERS_MAX).collect();
-    let before = if text.is_empty() || text.ends_with('\n') { "" } else { "\n" };
+    let violation: String = violation.replace(['\n', '#'], " ").chars().take(LETTERS_MAX).collect();
+    let separator = if text.is_empty() || text.ends_with('\n') { "" } else { "\n" };
 
-    // In one write at the end: several runs may find something at once.
-    let line = format!("{before}{nemesis} {seed} {faults}  # {what}\n");
+    // Append the line in a single write, because several runs may fail at the same time.
+    let line = format!("{separator}{nemesis} {seed} {faults}  # {violation}\n");
     OpenOptions::new().append(true).open(path)?.write_all(line.as_bytes())?;
     Ok(true)
 }
@@ -78,20 +79,21 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         let path = dir.path().join("seeds.txt");
         std::fs::write(&path, "# head\nclassic 3 # old").expect("written");
-        let found = Options { faults: 4, ..Options::new(Nemesis::Wide, 77) };
-        let broken = outcome(found, &["m1 is\nbroken # twice", "more"]);
-        assert!(keep(&path, &broken).expect("kept"));
-        assert!(!keep(&path, &broken).expect("read"), "it is there");
+        let options = Options { faults: 4, ..Options::new(Nemesis::Wide, 77) };
+        let failed = outcome(options, &["m1 is\nbroken # twice", "more"]);
+
+        assert!(keep(&path, &failed).expect("kept"));
+        assert!(!keep(&path, &failed).expect("read"), "it is there");
         assert!(
             !keep(&path, &outcome(Options::new(Nemesis::Wide, 78), &[])).expect("read"),
             "nothing is broken"
         );
 
-        let planted = Options { planted: Some(Planted::ReusedNodeId), ..found };
+        let planted = Options { planted: Some(Planted::ReusedNodeId), ..options };
         assert!(!keep(&path, &outcome(planted, &["broken"])).expect("read"), "on purpose");
         let text = std::fs::read_to_string(&path).expect("read");
         assert_eq!(text, "# head\nclassic 3 # old\nwide 77 4  # m1 is broken   twice\n");
-        assert_eq!(read(&text), [Options::new(Nemesis::Classic, 3), found]);
-        assert!(keep(&dir.path().join("absent"), &broken).is_err());
+        assert_eq!(read(&text), [Options::new(Nemesis::Classic, 3), options]);
+        assert!(keep(&dir.path().join("absent"), &failed).is_err());
     }
 }

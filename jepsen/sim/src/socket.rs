@@ -1,13 +1,13 @@
-//! Connections of a simulated machine on turmoil's TCP, and whole messages on them.
+//! Message-based connections of a simulated machine, on top of turmoil's TCP.
 //!
-//! **Invariants.** One message is one segment, so that a cancelled send leaves nothing half done,
-//! and a cancelled receive loses nothing. All connections of a boot are known in the order in which
-//! they were made.
+//! **Invariants.** Each message is one TCP segment, so a cancelled send never leaves a partial
+//! message, and a cancelled receive loses nothing. All connections of a boot are tracked in the
+//! order in which they were opened.
 //!
-//! **Caveats.** turmoil drops what a partition meets and never sends it again: a connection that
-//! lost one segment is silent for ever, like a half-open one. Writers give up after
-//! [`SEND_TIMEOUT`], as TCP_USER_TIMEOUT does; readers have to notice silence themselves. A caller
-//! that dials a dead host hears nothing until [`CONNECT_TIMEOUT`].
+//! **Caveats.** turmoil drops segments during a partition and never retransmits them. A connection
+//! that lost a segment stays silent forever, like a half-open one. Writers give up after
+//! [`SEND_TIMEOUT`], as with TCP_USER_TIMEOUT, but readers must detect the silence themselves.
+//! Dialling a dead host fails only after [`CONNECT_TIMEOUT`].
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use parking_lot::Mutex;
@@ -23,39 +23,39 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use turmoil::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use turmoil::net::{TcpListener, TcpStream};
 
-/// How long a connection may take to open: what the kernel's first SYN retries add up to.
+/// The timeout for opening a connection. It equals the sum of the kernel's first SYN retries.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Pause before the first packet of a connection is sent again.
+/// The delay before a lost SYN is sent again.
 const SYN_RETRY: Duration = Duration::from_secs(1);
 
-/// How long a write may find no room: the role of TCP_USER_TIMEOUT.
+/// The time for which a write may wait for buffer space. It plays the role of TCP_USER_TIMEOUT.
 const SEND_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Room that is made for each read, in bytes.
+/// The size of the buffer for one read, in bytes.
 const READ_BYTES: usize = 4 * 1024;
 
-/// Length of the length before each message, in bytes.
+/// The size of the length prefix of each message, in bytes.
 const HEADER_BYTES: usize = 4;
 
-/// Every open connection of one boot of one machine, in the order in which they were made.
+/// All open connections of one machine during one boot, in the order in which they were opened.
 ///
-/// A process that is killed has its connections closed by the kernel. turmoil closes them as their
-/// tasks are dropped, and tokio drops tasks in an order that depends on how many the whole process
-/// has started: that must not decide anything.
+/// This list lets a crash close the connections in a deterministic order. Otherwise turmoil would
+/// close them as their tasks are dropped, and tokio's drop order depends on how many tasks the
+/// whole process has started.
 #[derive(Clone, Default)]
 pub struct Connections(Arc<Mutex<Open>>);
 
 #[derive(Default)]
 struct Open {
     sockets: Vec<Weak<Socket>>,
-    /// All were closed: what is opened now is closed at once.
+    /// Whether the machine is going down. New connections are then closed at once.
     over: bool,
 }
 
 impl Connections {
-    /// Closes all of them, the oldest first. Call it from the machine's software, and crash the
-    /// machine after this step.
+    /// Closes all connections, oldest first. Call this from the machine's software, and crash the
+    /// machine after the same step.
     pub fn close_all(&self) {
         let mut open = self.0.lock();
         open.over = true;
@@ -65,6 +65,7 @@ impl Connections {
             .for_each(|socket| socket.close());
     }
 
+    /// Tracks a new connection. It is closed at once if the machine is going down.
     fn add(&self, stream: TcpStream) -> Arc<Socket> {
         let (read, write) = stream.into_split();
         let socket =
@@ -74,6 +75,8 @@ impl Connections {
             socket.close();
             return socket;
         }
+
+        // Forget dropped sockets before the list would have to grow.
         if open.sockets.len() == open.sockets.capacity() {
             open.sockets.retain(|socket| socket.strong_count() > 0);
         }
@@ -83,7 +86,7 @@ impl Connections {
     }
 }
 
-/// One connection. Each half belongs to one reader or writer, or has been dropped.
+/// One TCP connection. Each half belongs to one reader or writer, and is `None` once it is closed.
 pub(super) struct Socket {
     read: Mutex<Option<OwnedReadHalf>>,
     write: Mutex<Option<OwnedWriteHalf>>,
@@ -96,6 +99,7 @@ impl Socket {
     }
 }
 
+/// Returns the error for I/O on a socket that was closed because its machine is going down.
 fn taken_down() -> Error {
     Error::new(ErrorKind::ConnectionAborted, "this machine is being taken down")
 }
@@ -108,8 +112,12 @@ pub(super) fn timed_out(peer: &str, after: Duration) -> TransportError {
     TransportError::TimedOut { peer: peer.into(), after_ms: cast::millis(after) }
 }
 
-/// Opens a connection. turmoil refuses at once where a partition eats the first packet; a real
-/// dialler hears nothing then and tries again until it gives up, and so does this.
+/// Opens a connection to `address`.
+///
+/// turmoil refuses a connection at once if a partition drops the SYN. A real client would get no
+/// reply and retry, so this function retries too, until [`CONNECT_TIMEOUT`].
+///
+/// Fails if the host is unknown, if it refuses the connection, or on timeout.
 pub(super) async fn connect(
     connections: &Connections,
     address: &Address,
@@ -119,6 +127,7 @@ pub(super) async fn connect(
         loop {
             let before = turmoil::sim_elapsed();
             match TcpStream::connect(target).await {
+                // A refusal that took no simulated time comes from a partition, not from the peer.
                 Err(error)
                     if error.kind() == ErrorKind::ConnectionRefused
                         && turmoil::sim_elapsed() == before =>
@@ -140,14 +149,16 @@ pub(super) async fn connect(
     }
 }
 
-/// Listens on the port of `bind`, on every address of the host: turmoil knows no other way.
+/// Listens on the port of `bind` on all addresses of the host, which is all that turmoil supports.
+///
+/// Fails if the port cannot be bound.
 pub(super) async fn bind_port(bind: &Address) -> Result<TcpListener, TransportError> {
     TcpListener::bind(("0.0.0.0", bind.port()))
         .await
         .map_err(|source| TransportError::Address { address: bind.clone(), source })
 }
 
-/// Both halves of a connection, as messages of at most `bytes_max`.
+/// Splits a connection into a writer and a reader of messages of at most `bytes_max` bytes.
 pub(super) fn halves(
     socket: &Arc<Socket>,
     peer: &str,
@@ -163,7 +174,7 @@ pub(super) fn halves(
     (writer, reader)
 }
 
-/// Sends whole messages.
+/// The sending half of a connection, which writes length-prefixed messages.
 pub(super) struct MessageWriter {
     socket: Arc<Socket>,
     peer: String,
@@ -171,7 +182,7 @@ pub(super) struct MessageWriter {
 }
 
 impl MessageWriter {
-    /// Writes one segment: turmoil takes it whole.
+    /// Writes one segment. turmoil accepts all of a segment or none of it.
     async fn write(&self, segment: &[u8]) -> std::io::Result<()> {
         let written = std::future::poll_fn(|cx| match self.socket.write.lock().as_mut() {
             Some(half) => Pin::new(half).poll_write(cx, segment),
@@ -214,7 +225,7 @@ impl LinkSender for MessageWriter {
     }
 }
 
-/// Receives whole messages.
+/// The receiving half of a connection, which reads length-prefixed messages.
 pub(super) struct MessageReader {
     socket: Arc<Socket>,
     peer: String,
@@ -229,20 +240,22 @@ impl Drop for MessageReader {
 }
 
 impl MessageReader {
-    /// Takes what has come into the buffer; 0 at the end.
+    /// Reads available bytes into the buffer and returns their number, which is 0 at the end of the
+    /// stream.
     async fn fill(&mut self) -> std::io::Result<usize> {
-        let mut room = vec![0; READ_BYTES];
-        let mut room = ReadBuf::new(&mut room);
+        let mut chunk = vec![0; READ_BYTES];
+        let mut chunk = ReadBuf::new(&mut chunk);
         std::future::poll_fn(|cx| match self.socket.read.lock().as_mut() {
-            Some(half) => Pin::new(half).poll_read(cx, &mut room),
+            Some(half) => Pin::new(half).poll_read(cx, &mut chunk),
             None => Poll::Ready(Err(taken_down())),
         })
         .await?;
-        self.buffer.extend_from_slice(room.filled());
-        Ok(room.filled().len())
+        self.buffer.extend_from_slice(chunk.filled());
+        Ok(chunk.filled().len())
     }
 
-    /// A whole message that is in the buffer.
+    /// Removes the next message from the buffer, or returns `None` if it is not complete yet. Fails
+    /// if the message exceeds the size limit.
     fn take(&mut self) -> Result<Option<Bytes>, TransportError> {
         let Some(header) = self.buffer.first_chunk::<HEADER_BYTES>() else { return Ok(None) };
         let len = cast::saturating::<usize>(u32::from_be_bytes(*header));
@@ -276,12 +289,14 @@ impl LinkReceiver for MessageReader {
     }
 }
 
+/// Wraps a connection as a [`Link`] for messages of at most `bytes_max` bytes.
 pub(super) fn link(socket: &Arc<Socket>, peer: &str, bytes_max: usize) -> Link {
     let (writer, reader) = halves(socket, peer, bytes_max);
     Link { sender: Box::new(writer), receiver: Box::new(reader), peer: peer.into() }
 }
 
-/// Runs `serve` for every connection on `listener` until the returned guard is dropped.
+/// Accepts connections on `listener` and runs `serve` for each in its own task, with the socket and
+/// the peer's address. Dropping the returned guard stops the listener and all these tasks.
 pub(super) fn accept_all<F>(
     listener: TcpListener,
     connections: Connections,

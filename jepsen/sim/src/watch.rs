@@ -1,17 +1,19 @@
-//! What has to hold at any moment: looked at after every step of the simulation, from outside of
-//! the machines.
+//! Checks the invariants that must hold at every moment. The checks run after each step of the
+//! simulation, from outside the machines.
 //!
-//! | promise | what is looked for |
-//! |---|---|
-//! | P8 | leader completeness: the first leader of the newest term has everything in its log that any master has applied |
-//! | P2 | no minion starts a job that no master has applied, as far as all of them are up to be asked |
-//! | P2 | masters that have applied the same entry have the same hash over everything up to it |
-//! | P1 | a minion whose key was rejected has no session; no minion attaches to a master that has heard no majority since its start |
-//! | | no voter meets a feature level that its version does not know |
-//! | P10 | the disks of fewer masters than the signing threshold, copied at any time, do not make up the CA's key |
-//! | P6 | no master goes back behind a mine value that was committed at or below what it has applied |
+//! - P8, leader completeness: the log of the newest term's first leader has every entry that any
+//!   master has applied.
+//! - P2: no minion starts a job that no master has applied. This is checked while all masters
+//!   are up.
+//! - P2: masters that have applied the same entry have the same hash of the log up to that entry.
+//! - P1: a minion whose key was rejected has no session. No minion attaches to a master that has
+//!   had no contact with a majority since it started.
+//! - P10: fewer stolen disks than the signing threshold never yield the CA's key, whenever they
+//!   were copied.
+//! - P6: once a master has applied a committed mine value, it never holds an older one.
+//! - The cluster's feature level never rises above what a voter's version supports.
 //!
-//! **Invariant.** It only looks: with or without it, a run is the same.
+//! **Invariant.** The checks only read, so a run is the same with or without them.
 
 use crate::check::Violation;
 use crate::history::{History, Op};
@@ -25,12 +27,12 @@ use saltern_wire::{JobId, LogIndex, MinionId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-/// Places of the log whose hashes are remembered: masters that lag further behind are looked at
-/// when they have caught up.
+/// The maximum number of log indexes whose hashes are remembered. A master that lags further behind
+/// is compared once it has caught up.
 const HASHES_MAX: usize = 20_000;
 
-/// The minion whose key is rejected is asked where it is attached once in so many steps: it has
-/// much to say.
+/// The number of steps between two checks of the minion whose key is rejected. Reading its status
+/// is too expensive for every step.
 const STRANGER_EVERY: u64 = 5;
 
 /// A mine value that was reported as committed.
@@ -38,35 +40,39 @@ const STRANGER_EVERY: u64 = 5;
 pub struct Mined {
     /// The value.
     pub value: u64,
-    /// A revision at which it was.
+    /// A log index at which the value was already committed.
     pub at: LogIndex,
 }
 
-/// Looks at everything.
+/// The checker of the invariants that must hold after every simulation step.
 #[derive(Default)]
 pub struct Watch {
     steps: u64,
-    /// The newest term that any master was seen in, and the newest one that had a leader.
+    /// The highest term in which a leader has been seen.
     newest_term: u64,
+    /// The highest term whose leader has been checked for completeness.
     newest_led: u64,
-    /// The newest place of the log that any master was seen to have applied.
+    /// The highest log index that any master has been seen to apply.
     newest_applied: u64,
+    /// The hash of the log up to each index, and the name of the master on which it was first seen.
     hashes: BTreeMap<u64, ([u8; 32], String)>,
-    /// The newest place that was looked at on each master.
+    /// The last applied index that was checked on each master.
     seen: BTreeMap<Host, u64>,
-    /// Masters that have heard a majority, by the boot in which they did.
+    /// The latest boot of each master in which it has had contact with a majority.
     contact: BTreeMap<Host, u64>,
+    /// The latest committed mine value of each minion.
     mined: BTreeMap<Host, Mined>,
-    /// Masters whose truth was seen above what their version knows.
+    /// The masters that have been seen at a feature level above what their version supports.
     outgrown: BTreeSet<Host>,
-    /// Lines of the history that were looked at.
+    /// The number of history lines that have been checked.
     lines: usize,
     thief: Thief,
     found: BTreeSet<Violation>,
 }
 
 impl Watch {
-    /// After a step. `rejected`: the minion that no master may serve.
+    /// Checks all invariants after a simulation step. `rejected` is the minion that no master may
+    /// serve, if there is one.
     pub fn look(&mut self, masters: &[Rc<Master>], minions: &[Rc<Minion>], rejected: Option<Host>) {
         self.steps += 1;
         masters.iter().for_each(|master| self.look_at_master(master));
@@ -77,13 +83,19 @@ impl Watch {
         }
     }
 
-    /// Compares what minions started with what masters have applied. `calm`: no master went down
-    /// recently, so every master that may have applied a job can be asked.
+    /// Checks that each job that a minion has started since the last call is applied on some
+    /// master.
+    ///
+    /// `calm` means that no master went down recently. Otherwise a master may have lost the job
+    /// from its tables for the moment, so the new starts are skipped.
     pub fn look_at_starts(&mut self, history: &History, masters: &[Rc<Master>], calm: bool) {
         let lines = history.since(self.lines);
         self.lines += lines.len();
+        if !calm {
+            return;
+        }
 
-        for line in lines.into_iter().filter(|_| calm) {
+        for line in lines {
             let Op::Start { jid } = line.op else { continue };
             let Ok(id) = jid.parse::<JobId>() else { continue };
             let applied = masters.iter().any(|master| {
@@ -99,21 +111,23 @@ impl Watch {
         }
     }
 
-    /// A minion's mine value is committed.
+    /// Records that `minion`'s mine value was committed, so that masters can be checked against it.
     pub fn note_mined(&mut self, minion: Host, mined: Mined) {
         self.mined.insert(minion, mined);
     }
 
-    /// What was found so far.
+    /// Returns the violations found so far.
     pub fn found(&self) -> BTreeSet<Violation> {
         self.found.clone()
     }
 
-    /// Whether anything was found.
+    /// Returns whether any violation has been found.
     pub fn is_broken(&self) -> bool {
         !self.found.is_empty()
     }
 
+    /// Checks one master's leadership, sessions, feature level, log hash and mine values. Does
+    /// nothing if the master is down.
     fn look_at_master(&mut self, master: &Master) {
         let open = master.open.borrow();
         let Some((_, consensus)) = open.as_ref() else { return };
@@ -121,11 +135,12 @@ impl Watch {
         let name = master.host.name();
         self.look_at_leader(consensus, &name);
 
-        // A master that leads was elected since its start, so it has heard a majority. Do not ask
-        // for its last contact: that is an instant of the simulated clock, and out here the real
-        // one runs, which would make the run depend on the machine's speed.
-        let heard = consensus.group().leading().is_self || consensus.quorum().fresh;
-        if self.contact.get(&host) != Some(&master.boots.get()) && heard {
+        // A master must not admit minions before its first contact with a majority. A leader has
+        // had that contact, because it was elected since it started. Do not read a leader's time of
+        // last contact: it is an instant of the simulated clock, but the real clock runs out here,
+        // so the run would depend on the host's speed.
+        let has_quorum_contact = consensus.group().leading().is_self || consensus.quorum().fresh;
+        if self.contact.get(&host) != Some(&master.boots.get()) && has_quorum_contact {
             self.contact.insert(host, master.boots.get());
         }
         if self.contact.get(&host) != Some(&master.boots.get()) {
@@ -133,14 +148,18 @@ impl Watch {
         }
 
         self.look_at_level(master, consensus);
-        let (index, hash) = consensus.tables().chained();
-        let Some(hash) = hash.filter(|_| self.seen.insert(host, index) != Some(index)) else {
-            return;
-        };
 
+        // The remaining checks are needed only if the master's applied index has changed.
+        let (index, hash) = consensus.tables().chained();
+        let Some(hash) = hash else { return };
+        if self.seen.insert(host, index) == Some(index) {
+            return;
+        }
+
+        // All masters must have the same hash at the same index.
         match self.hashes.get(&index) {
-            Some((known, by)) if *known != hash => {
-                let masters = BTreeSet::from([by.clone(), name.clone()]);
+            Some((known, first_master)) if *known != hash => {
+                let masters = BTreeSet::from([first_master.clone(), name.clone()]);
                 self.found.insert(Violation::Diverged { index, masters });
             }
             Some(_) => {}
@@ -151,38 +170,44 @@ impl Watch {
             self.hashes.pop_first();
         }
 
+        // A master that has applied a mine value must not hold an older one.
         for (minion, mined) in &self.mined {
             if consensus.revision() < mined.at {
                 continue;
             }
 
-            let holds = held(consensus, *minion).unwrap_or(0);
-            if holds >= mined.value {
+            let stored = held(consensus, *minion).unwrap_or(0);
+            if stored >= mined.value {
                 continue;
             }
 
             let minion = minion.name();
             let master = name.clone();
             let committed = mined.value;
-            self.found.insert(Violation::MineBack { minion, master, holds, committed });
+            self.found.insert(Violation::MineBack { minion, master, holds: stored, committed });
         }
     }
 
-    /// The level rises when every voter knows the next one. A learner that was away then has to be
-    /// upgraded, and may vote later: a master counts as what it was when the level came to it.
+    /// Checks that a master is not a voter when it first reaches a feature level that its version
+    /// does not support.
+    ///
+    /// The level rises once every voter supports the next one. A learner may fall behind, be
+    /// upgraded and become a voter later, so each master is checked only once, with the role that
+    /// it has at that moment.
     fn look_at_level(&mut self, master: &Master, consensus: &Consensus) {
-        let knows = master.level.get();
-        let stands = consensus.tables().level();
-        if stands <= knows || !self.outgrown.insert(master.host) {
+        let supported = master.level.get();
+        let current = consensus.tables().level();
+        if current <= supported || !self.outgrown.insert(master.host) {
             return;
         }
         if consensus.group().leader_state().voters.contains(&consensus.id()) {
-            self.found.insert(Violation::Outgrown { master: master.host.name(), knows, stands });
+            let master = master.host.name();
+            self.found.insert(Violation::Outgrown { master, knows: supported, stands: current });
         }
     }
 
-    /// A master that has heard no majority since its start cannot know which keys were revoked: it
-    /// lets no minion in.
+    /// Checks that `master` has admitted no minion. Call it for a master that has had no contact
+    /// with a majority since it started, and so may have missed the revocation of a key.
     fn look_at_sessions(&mut self, master: &Master) {
         let sessions = master.sessions.borrow();
         let Some(roster) = sessions.as_ref().map(|sessions| sessions.roster()) else { return };
@@ -196,14 +221,16 @@ impl Watch {
         self.found.insert(Violation::Attached { minion, master: master.host.name(), cause });
     }
 
-    /// Raft's votes here are pairs of a term and a master, of which the larger wins: a term may
-    /// have two leaders, one after the other. What must hold is that a majority's newest leader
-    /// lacks nothing.
+    /// Checks leader completeness: the first leader seen in the newest term must have every applied
+    /// entry in its log.
+    ///
+    /// In this Raft a vote is a pair of a term and a master, and the larger pair wins. One term may
+    /// therefore have two leaders in a row, and only the first one seen is checked.
     fn look_at_leader(&mut self, consensus: &Consensus, name: &str) {
         let group = consensus.group();
         let applied = consensus.tables().applied_index();
 
-        // Most of them do not lead, and say so for less.
+        // Most masters are not leaders, and this test is cheaper than reading the leader state.
         if !group.leading().is_self {
             self.newest_applied = self.newest_applied.max(applied);
             return;
@@ -225,6 +252,8 @@ impl Watch {
         self.newest_applied = self.newest_applied.max(applied);
     }
 
+    /// Checks that `minion`, whose key was rejected, is not attached to a master as an accepted
+    /// minion.
     fn look_at_minion(&mut self, minion: &Minion) {
         let status = minion.agent.borrow().as_ref().map(|agent| agent.status());
         let accepted =
@@ -237,10 +266,10 @@ impl Watch {
     }
 }
 
-/// The function whose values are in the mine.
+/// The function name under which the simulation stores mine values.
 pub const FUNCTION: &str = "test.echo";
 
-/// The value that this master holds for `minion`.
+/// Returns the mine value that a master's tables hold for `minion`, or `None` if there is none.
 pub fn held(consensus: &Consensus, minion: Host) -> Option<u64> {
     let id = MinionId::new(minion.name()).ok()?;
     let ordinal = consensus.tables().key(&id)?.ordinal?;

@@ -1,4 +1,5 @@
-//! The fleet that works while it is attacked: its jobs, its sessions, and its masters' memory.
+//! The legitimate workload that runs during an attack. This module submits jobs, and reads the
+//! minions' sessions and the masters' memory use.
 
 use crate::real::World;
 use saltern_client::{Client, ClientError};
@@ -11,36 +12,39 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
-/// Pause between two jobs.
+/// The pause between two jobs, and between two attempts to submit one.
 const JOB_PAUSE: Duration = Duration::from_millis(200);
 
-/// How long a job may take. Jobs have a minute to be accepted; most are done in milliseconds.
+/// The maximum time that a job may take. Minions have a minute to accept a job, although most jobs
+/// finish in milliseconds.
 const JOB_WITHIN: Duration = Duration::from_secs(60);
 
-/// Every so many jobs one is written to the minions' disks, the others are pure.
+/// The interval, in jobs, between jobs that minions record in their on-disk journal. All other jobs
+/// are `test.ping`, which needs no record.
 const JOURNALLED_EVERY: u64 = 5;
 
-/// Jobs of a run.
+/// Statistics about the legitimate jobs that ran during an attack.
 #[derive(Debug, Clone, Default)]
 pub struct Jobs {
-    /// Jobs that were asked for.
+    /// The number of jobs that the workload tried to run.
     pub asked: u64,
-    /// Those to which every minion returned.
+    /// The number of jobs for which every minion returned.
     pub completed: u64,
-    /// What was wrong with the others; the first few.
+    /// Descriptions of the first ten jobs that did not complete.
     pub faults: Vec<String>,
-    /// Times that a job was refused by name and asked for again: attackers, masters and minions
-    /// share the processors here, and a leader that gets none loses its lease.
+    /// The number of submissions that were refused and retried. Refusals are expected, because
+    /// attackers, masters and minions share the CPUs, and a starved leader loses its lease.
     pub refused: u64,
-    /// The slowest, from asking to the last return.
+    /// The longest time from a job's submission to its last return, in milliseconds.
     pub slowest_ms: u64,
 }
 
-/// Asks for jobs through one master after the other until it is `over`.
+/// Runs one job after another on all `minions` until `over` is cancelled, and returns statistics.
+/// The jobs go through the masters' `clients` in turn.
 pub async fn work(mut clients: Vec<Client>, minions: usize, over: CancellationToken) -> Jobs {
     let mut jobs = Jobs::default();
     while !over.is_cancelled() {
-        let at = usize::try_from(jobs.asked).unwrap_or(0) % clients.len();
+        let client_index = usize::try_from(jobs.asked).unwrap_or(0) % clients.len();
         jobs.asked += 1;
         let (function, arguments) = if jobs.asked.is_multiple_of(JOURNALLED_EVERY) {
             ("cmd.run", vec![Value::String("echo done".into())])
@@ -48,8 +52,9 @@ pub async fn work(mut clients: Vec<Client>, minions: usize, over: CancellationTo
             ("test.ping", vec![])
         };
 
+        // Run the job. It only counts as completed if every minion returned.
         let job = jobs::job(TargetKind::Glob, "minion-*", function, &arguments);
-        match timed(persist(&mut clients[at], &job, &mut jobs.refused)).await {
+        match timed(persist(&mut clients[client_index], &job, &mut jobs.refused)).await {
             (Ok(view), took_ms) if is_complete(&view, minions) => {
                 jobs.completed += 1;
                 jobs.slowest_ms = jobs.slowest_ms.max(took_ms);
@@ -71,20 +76,21 @@ pub async fn work(mut clients: Vec<Client>, minions: usize, over: CancellationTo
     jobs
 }
 
-/// Asks until the job is taken, as an operator does who is told to try again, and waits for its
-/// returns.
+/// Submits `job` and waits for its returns. Retries a refused submission for about a minute, as an
+/// operator would, and counts the retries in `refused`.
 async fn persist(
     client: &mut Client,
     job: &Submit,
     refused: &mut u64,
 ) -> Result<JobView, ClientError> {
-    let mut tries = JOB_WITHIN.as_millis() / JOB_PAUSE.as_millis();
+    let mut retries_left = JOB_WITHIN.as_millis() / JOB_PAUSE.as_millis();
     loop {
         match jobs::submit(client, job).await {
             Ok(submitted) => return jobs::wait(client, submitted.jid, JOB_WITHIN).await,
-            Err(error) if tries == 0 => return Err(error),
+            Err(error) if retries_left == 0 => return Err(error),
             Err(_) => {
-                (tries, *refused) = (tries - 1, *refused + 1);
+                retries_left -= 1;
+                *refused += 1;
                 tokio::time::sleep(JOB_PAUSE).await;
             }
         }
@@ -92,6 +98,7 @@ async fn persist(
 }
 
 impl Jobs {
+    /// Records why a job did not complete. Only the first ten reasons are retained.
     fn fault(&mut self, fault: String) {
         if self.faults.len() < 10 {
             self.faults.push(fault);
@@ -103,6 +110,7 @@ fn is_complete(view: &JobView, minions: usize) -> bool {
     view.returns.len() == minions && view.missing.is_empty()
 }
 
+/// Awaits `work` and returns its output together with the elapsed milliseconds.
 async fn timed<T>(work: impl Future<Output = T>) -> (T, u64) {
     use saltern_pubsub::clock::SystemClock;
     use saltern_wire::io::Clock;
@@ -111,31 +119,34 @@ async fn timed<T>(work: impl Future<Output = T>) -> (T, u64) {
     (outcome, cast::millis(clock.monotonic()))
 }
 
-/// Which session each minion of the fleet has: its master, and since when.
+/// The session of each minion, by minion id: the name of its master and the time at which it
+/// connected.
 pub type Sessions = BTreeMap<String, (String, LogicalTime)>;
 
-/// The sessions of the fleet, as one master sees them.
+/// Returns the sessions of the connected legitimate minions, as the first master reports them.
+///
+/// Fails if the request to that master fails.
 pub async fn sessions(world: &World) -> anyhow::Result<Sessions> {
     let list = world.cluster.client(0).get::<MinionList>("/v1/minions", "").await?.value;
     let minions = list.minions.into_iter().filter(|view| view.id.as_str().starts_with("minion-"));
-    let standing = minions.filter(|view| view.presence == Presence::Connected);
-    Ok(standing
+    let connected = minions.filter(|view| view.presence == Presence::Connected);
+    Ok(connected
         .filter_map(|view| Some((view.id.as_str().to_owned(), (view.master?, view.since?))))
         .collect())
 }
 
-/// A master's memory in the course of a run, in KiB.
+/// A master's memory use during an attack, in KiB.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Memory {
-    /// Before the attack.
+    /// The memory use before the attack.
     pub before: u64,
-    /// The most that was seen.
+    /// The highest memory use that was sampled.
     pub most: u64,
-    /// After it.
+    /// The memory use after the attack.
     pub after: u64,
 }
 
-/// The memory of each master now, in KiB; 0 for one that is gone.
+/// Returns the current memory use of each master in KiB, or 0 for a master that has exited.
 pub fn memory(world: &World) -> Vec<u64> {
     let masters = world.cluster.fleet.masters.iter();
     masters

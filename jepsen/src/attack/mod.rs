@@ -1,18 +1,22 @@
-//! The attack list: everything that an attacker with a socket can do to a running cluster, while
-//! its fleet works.
+//! Runs every network attack that we know against a live cluster, while its fleet runs jobs.
 //!
-//! ```text
-//!   strangers   4505 and 4506, without any secret        rogues      with keys of their own, or as a minion gone bad
-//!   operators   4510 and 4511                            fleet       the jobs, sessions and memory that must not notice
-//!   rights      first of all: every route, function and call, by a stranger, a small operator and a hostile minion
-//!   cost        in a run of its own: the most expensive inputs, through every route and call that takes one
-//! ```
+//! - [`permissions`] runs first. It tries every route, function and call without the permission for it.
+//! - [`strangers`] attacks the ZeroMQ ports (4505 and 4506) without any credentials.
+//! - [`rogues`] attacks the same ports with an unknown key, or as an accepted but malicious minion.
+//! - [`operators`] attacks the TLS ports for masters (4510) and for operators (4511).
+//! - [`fleet`] runs the legitimate jobs, and tracks the sessions and the memory that must stay
+//!   unaffected.
+//! - [`cost`] is a separate run. It sends the most expensive inputs through every route and call
+//!   that takes them.
 //!
-//! Each attack goes on from its own tasks for the whole run, from some ten thousand addresses,
-//! against every master. **It holds** if no attacker gets what it has no right to, no process ends,
-//! no master grows by more than 64 MiB, every job completes, every session of the fleet stands from
-//! beginning to end, every attack struck, and the masters closed in time the connections that they
-//! have to close.
+//! Each kind of attack is repeated by its own tasks for the whole run, against every master and
+//! from about ten thousand source addresses. One attempt is called a strike. The run passes if:
+//!
+//! - no attacker gets anything that it has no permission for,
+//! - no process exits, and no master's memory grows by more than 64 MiB,
+//! - every job completes, and every minion keeps its session from start to end,
+//! - every kind of attack reached a master at least once, and
+//! - the masters closed in time the connections that they must close.
 
 pub mod cost;
 pub mod fleet;
@@ -38,31 +42,36 @@ use strangers::{STRANGERS, Stranger};
 use testbed::{Dice, Testbed};
 use tokio::task::JoinSet;
 
-/// The memory of a master under attack (`RLIMIT_DATA`), in bytes.
+/// The memory limit (`RLIMIT_DATA`) of a master under attack, in bytes.
 pub const MASTER_DATA_BYTES_MAX: u64 = 640 << 20;
 
-/// Tasks of each attack that waits for the master; those that strike quickly have fewer.
+/// The number of tasks for each kind of attack that waits for the master to close the connection.
+/// Attacks that finish quickly get fewer tasks.
 const WORKERS: u64 = 12;
 
-/// Pause of a task between two strikes: some hundred a second of all kinds together, which leaves
-/// the fleet its share of a small machine. Refusal by the connection limiter has tests of its own.
+/// The pause of an attacking task between two attempts. All tasks together make a few hundred
+/// attempts per second, which leaves the fleet enough of a small machine. Refusal by the connection
+/// limiter has its own tests.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Pause between two looks at the masters' memory.
+/// The interval at which the masters' memory use is sampled.
 const MEMORY_PAUSE: Duration = Duration::from_millis(500);
 
-/// What is wanted.
+/// The options of an attack run.
 #[derive(Debug, Clone)]
 pub struct Options {
-    /// Decides the strikes' bytes and addresses.
+    /// The seed for the attackers' random payloads and source addresses.
     pub seed: u64,
-    /// How long the attack takes.
+    /// The duration of the attack.
     pub time: Duration,
-    /// Minions of the fleet.
+    /// The number of legitimate minions. It must be at least 2.
     pub minions: usize,
 }
 
-/// Brings a cluster of three masters up, attacks it, and tells what came of it.
+/// Starts a cluster of three masters, attacks it while it runs jobs, and returns a report.
+///
+/// Fails if the run itself cannot be carried out, for example with fewer than two minions or a
+/// cluster that does not start. A successful attack is not an error. It is listed in the report.
 pub async fn run(options: Options) -> anyhow::Result<Report> {
     anyhow::ensure!(
         options.minions >= 2,
@@ -70,11 +79,11 @@ pub async fn run(options: Options) -> anyhow::Result<Report> {
     );
     saltern_pubsub::zmq::raise_descriptor_limit()?;
 
-    // Left to choose, masters on a busy machine restart with a slower timing, which would count as
-    // sessions that did not stand.
+    // Pin the timing profile. Otherwise masters on a busy machine restart with a slower profile,
+    // which would count as lost sessions.
     let master_extra = "profile: geo\n".into();
     let master_data_bytes_max = Some(MASTER_DATA_BYTES_MAX);
-    let wish = Wish {
+    let cluster_options = Wish {
         masters: 3,
         minions: options.minions,
         master_extra,
@@ -82,28 +91,32 @@ pub async fn run(options: Options) -> anyhow::Result<Report> {
         ..Wish::default()
     };
 
-    let mut world = World::of(wish).await?;
+    let mut world = World::of(cluster_options).await?;
     let ca = world.cluster.ca_fingerprint.parse().context("the CA's fingerprint")?;
     let testbed = Arc::new(Testbed::new(&world.cluster.fleet, ca));
     let rogues = Arc::new(enrolled(&mut world, &testbed, options.seed).await?);
-    let speaker = Arc::new(Speaker::new(&testbed)?);
-    let rights =
-        rights::attack(&world, &testbed, &speaker, &rogues, Dice::new(options.seed, 1)).await;
-    let rights = rights.with_context(|| {
+    let tls_client = Arc::new(Speaker::new(&testbed)?);
+
+    // Try to bypass the permissions first, while the cluster is still quiet.
+    let permission_checks =
+        rights::attack(&world, &testbed, &tls_client, &rogues, Dice::new(options.seed, 1)).await;
+    let permission_checks = permission_checks.with_context(|| {
         world.cluster.fleet.first_dead().unwrap_or_else(|| "trying rights".into())
     })?;
 
+    // Start the legitimate jobs, which run until the attack is over.
     let clients = (0..3).map(|number| world.cluster.client(number)).collect();
-    let working = tokio::spawn(fleet::work(clients, options.minions, testbed.over.clone()));
+    let job_task = tokio::spawn(fleet::work(clients, options.minions, testbed.over.clone()));
 
-    // The first jobs warm every path up; what they take is no growth.
+    // Let the first jobs warm up every code path, so that their allocations do not count as growth.
     tokio::time::sleep(Duration::from_secs(2)).await;
 
-    let before = fleet::sessions(&world).await?;
+    // Record the baseline of sessions and memory.
+    let sessions_before = fleet::sessions(&world).await?;
     anyhow::ensure!(
-        before.len() == options.minions,
+        sessions_before.len() == options.minions,
         "{} of {} minions are connected",
-        before.len(),
+        sessions_before.len(),
         options.minions
     );
 
@@ -111,30 +124,32 @@ pub async fn run(options: Options) -> anyhow::Result<Report> {
     let mut memory: Vec<_> =
         memory_before.iter().map(|kib| Memory { before: *kib, most: *kib, after: 0 }).collect();
 
+    // Start the attackers, and track each master's peak memory while they run.
     let mut attackers = JoinSet::new();
-    spawn(&mut attackers, &testbed, &rogues, &speaker, options.seed);
+    spawn(&mut attackers, &testbed, &rogues, &tls_client, options.seed);
 
-    let attack = async {
+    let sample_memory = async {
         loop {
             tokio::time::sleep(MEMORY_PAUSE).await;
-            for (memory, now) in memory.iter_mut().zip(fleet::memory(&world)) {
-                memory.most = memory.most.max(now);
+            for (memory, current_kib) in memory.iter_mut().zip(fleet::memory(&world)) {
+                memory.most = memory.most.max(current_kib);
             }
         }
     };
 
-    // It goes on until the time is over.
-    let _ = tokio::time::timeout(options.time, attack).await;
+    // The sampling never finishes by itself, so the timeout sets the length of the attack.
+    let _ = tokio::time::timeout(options.time, sample_memory).await;
     testbed.over.cancel();
     while let Some(attacker) = attackers.join_next().await {
         attacker.context("an attacker")?;
     }
 
-    let jobs = working.await.context("the fleet's jobs")?;
-    let after = fleet::sessions(&world).await?;
-    for (memory, now) in memory.iter_mut().zip(fleet::memory(&world)) {
-        memory.after = now;
-        memory.most = memory.most.max(now);
+    // Collect the results.
+    let jobs = job_task.await.context("the fleet's jobs")?;
+    let sessions_after = fleet::sessions(&world).await?;
+    for (memory, current_kib) in memory.iter_mut().zip(fleet::memory(&world)) {
+        memory.after = current_kib;
+        memory.most = memory.most.max(current_kib);
     }
 
     let strangers = STRANGERS.iter().map(|(_, name)| *name);
@@ -145,15 +160,17 @@ pub async fn run(options: Options) -> anyhow::Result<Report> {
         seconds: options.time.as_secs(),
         strikes: testbed.strikes(),
         kinds: kinds.collect(),
-        rights,
+        rights: permission_checks,
         jobs,
         memory,
-        sessions: (before, after),
+        sessions: (sessions_before, sessions_after),
         dead: world.cluster.fleet.first_dead(),
     })
 }
 
-/// Rogues whose keys an operator has accepted.
+/// Creates the malicious minions, submits their keys, and accepts the keys as an operator would.
+///
+/// Fails if a minion cannot connect, or if the keys do not appear or cannot be accepted.
 pub async fn enrolled(world: &mut World, testbed: &Testbed, seed: u64) -> anyhow::Result<Rogues> {
     let rogues = Rogues::new(testbed, &mut Dice::new(seed, 0))?;
     rogues.enrol(testbed).await?;
@@ -168,61 +185,64 @@ pub async fn enrolled(world: &mut World, testbed: &Testbed, seed: u64) -> anyhow
     Ok(rogues)
 }
 
-/// Starts every attacker. They end when the run is over.
+/// Spawns the tasks for every kind of attack. Each task repeats its attack and records the outcomes
+/// until the run is over.
 fn spawn(
     attackers: &mut JoinSet<()>,
     testbed: &Arc<Testbed>,
     rogues: &Arc<Rogues>,
-    speaker: &Arc<Speaker>,
+    tls_client: &Arc<Speaker>,
     seed: u64,
 ) {
+    // Give each task its own random stream. Streams 0 and 1 are already in use.
     let mut number = 1;
-    let mut next = move || {
+    let mut next_rng = move || {
         number += 1;
         Dice::new(seed, number)
     };
 
-    for (stranger, name) in STRANGERS {
-        let quick = matches!(stranger, Stranger::Flood | Stranger::Resets);
-        for _ in 0..if quick { 1 } else { WORKERS } {
+    for (zmtp_attack, name) in STRANGERS {
+        let is_quick = matches!(zmtp_attack, Stranger::Flood | Stranger::Resets);
+        for _ in 0..if is_quick { 1 } else { WORKERS } {
             let testbed = Arc::clone(testbed);
-            let mut dice = next();
+            let mut rng = next_rng();
             attackers.spawn(async move {
                 while testbed.pause(PAUSE).await {
-                    testbed.note(name, strangers::attack(stranger, &testbed, &mut dice).await);
+                    testbed.note(name, strangers::attack(zmtp_attack, &testbed, &mut rng).await);
                 }
             });
         }
     }
 
-    for (rogue, name) in ROGUES {
-        // The accepted ones take turns anyway.
-        let workers = if matches!(rogue, Rogue::UnknownKey | Rogue::RubbishAfter | Rogue::Replay) {
-            2
-        } else {
-            1
-        };
+    for (rogue_attack, name) in ROGUES {
+        // Attacks by an accepted minion lock its credentials, so a second task would only wait.
+        let workers =
+            if matches!(rogue_attack, Rogue::UnknownKey | Rogue::RubbishAfter | Rogue::Replay) {
+                2
+            } else {
+                1
+            };
 
         for _ in 0..workers {
             let testbed = Arc::clone(testbed);
             let rogues = Arc::clone(rogues);
-            let mut dice = next();
+            let mut rng = next_rng();
             attackers.spawn(async move {
                 while testbed.pause(PAUSE).await {
-                    testbed.note(name, rogues.attack(rogue, &testbed, &mut dice).await);
+                    testbed.note(name, rogues.attack(rogue_attack, &testbed, &mut rng).await);
                 }
             });
         }
     }
 
-    for (operator, name) in OPERATORS {
+    for (tls_attack, name) in OPERATORS {
         for _ in 0..WORKERS {
             let testbed = Arc::clone(testbed);
-            let speaker = Arc::clone(speaker);
-            let mut dice = next();
+            let tls_client = Arc::clone(tls_client);
+            let mut rng = next_rng();
             attackers.spawn(async move {
                 while testbed.pause(PAUSE).await {
-                    testbed.note(name, speaker.attack(operator, &testbed, &mut dice).await);
+                    testbed.note(name, tls_client.attack(tls_attack, &testbed, &mut rng).await);
                 }
             });
         }

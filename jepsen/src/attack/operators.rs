@@ -1,4 +1,5 @@
-//! Strangers at the ports of masters (4510) and of operators (4511).
+//! Attacks without credentials on a master's TLS ports: the mesh port for other masters (4510) and
+//! the API port for operators (4511).
 
 use super::testbed::{Dice, Outcome, Target, Testbed, strike, trickle};
 use anyhow::Context;
@@ -12,36 +13,36 @@ use tokio_rustls::client::TlsStream;
 use tokio_rustls::rustls::pki_types::ServerName;
 use tokio_rustls::{TlsConnector, rustls};
 
-/// How long a master may take to end a request that it does not want.
+/// The maximum time that a master may take to answer a request or to close an unwanted connection.
 const ENDED_WITHIN: Duration = Duration::from_secs(45);
 
-/// Silence after which a stream has told what it held.
+/// The idle time after which an event stream is assumed to have delivered all its pending events.
 const STREAM_PAUSE: Duration = Duration::from_millis(500);
 
-/// What a stranger does there.
+/// A kind of attack on a master's mesh port or API port.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Operator {
-    /// Rubbish for a TLS handshake.
+    /// Random bytes instead of a TLS handshake.
     Rubbish,
     /// HTTP without TLS.
     Plain,
-    /// A TLS record that comes one byte at a time.
+    /// A TLS record that is sent one byte at a time.
     SlowTls,
-    /// Nothing.
+    /// A connection that sends nothing.
     Silent,
-    /// TLS without the certificate that masters have.
+    /// A TLS connection to the mesh port without a master's client certificate.
     NoCertificate,
-    /// A head of a request that does not end.
+    /// An HTTP request whose headers never end.
     HugeHead,
-    /// A body of a gigabyte.
+    /// An HTTP request that announces a body of one gigabyte.
     HugeBody,
-    /// A head that comes one byte at a time.
+    /// An HTTP request whose headers are sent one byte at a time.
     SlowHead,
-    /// Nearly the whole of the largest body, and then nothing.
+    /// An HTTP request that sends nearly all of the largest allowed body and then stalls.
     SlowBody,
 }
 
-/// All of them, with a name for the report.
+/// All attacks on the TLS ports, each with its name in the report.
 pub const OPERATORS: [(Operator, &str); 9] = [
     (Operator::Rubbish, "rubbish for TLS"),
     (Operator::Plain, "HTTP without TLS"),
@@ -54,128 +55,148 @@ pub const OPERATORS: [(Operator, &str); 9] = [
     (Operator::SlowBody, "request body that stops"),
 ];
 
-/// A TLS record's header that announces a ClientHello of 400 bytes, and its beginning.
+/// Returns the first 300 bytes of a TLS record that announces a ClientHello of 400 bytes.
 fn tls_beginning() -> Vec<u8> {
     let mut bytes = vec![22, 3, 1, 1, 0x94, 1, 0, 1, 0x90, 3, 3];
     bytes.resize(300, 7);
     bytes
 }
 
-/// Speaks TLS as a client without a certificate.
+/// A TLS client without a client certificate, for sending raw HTTP requests to masters.
 pub struct Speaker(TlsConnector);
 
 impl Speaker {
-    /// For the cluster under attack.
+    /// Creates a client that trusts the CA of the cluster under attack.
+    ///
+    /// Fails if the TLS configuration cannot be built.
     pub fn new(testbed: &Testbed) -> anyhow::Result<Self> {
         let config = client(&Trust::Fingerprint(testbed.ca))?;
         Ok(Self(TlsConnector::from(Arc::<rustls::ClientConfig>::new(config))))
     }
 
-    async fn call(&self, to: SocketAddr, dice: &mut Dice) -> anyhow::Result<TlsStream<TcpStream>> {
-        let stream = dice.connect(to).await.context("no connection")?;
+    /// Connects to `to` from a random source address and completes the TLS handshake within ten
+    /// seconds.
+    async fn call(&self, to: SocketAddr, rng: &mut Dice) -> anyhow::Result<TlsStream<TcpStream>> {
+        let stream = rng.connect(to).await.context("no connection")?;
         let name = ServerName::IpAddress(to.ip().into());
         Ok(tokio::time::timeout(Duration::from_secs(10), self.0.connect(name, stream)).await??)
     }
 
-    /// Sends one request; the answer is left to read.
+    /// Sends one HTTP request and returns the stream, from which the caller can read the response.
+    /// `head` is the request line and any extra headers, without a trailing line break.
+    ///
+    /// Fails if the connection, the TLS handshake or the write fails.
     pub async fn send(
         &self,
         to: SocketAddr,
         head: &str,
         body: &str,
-        dice: &mut Dice,
+        rng: &mut Dice,
     ) -> anyhow::Result<TlsStream<TcpStream>> {
-        let mut stream = self.call(to, dice).await?;
-        let own = format!(
+        let mut stream = self.call(to, rng).await?;
+        let common_headers = format!(
             "Host: master\r\nOrigin: https://master\r\nConnection: close\r\nContent-Length: {}",
             body.len()
         );
-        stream.write_all(format!("{head}\r\n{own}\r\n\r\n{body}").as_bytes()).await?;
+        stream.write_all(format!("{head}\r\n{common_headers}\r\n\r\n{body}").as_bytes()).await?;
         Ok(stream)
     }
 
-    /// Sends one request and gives status and text of the whole answer; of a stream, what comes
-    /// until it pauses.
+    /// Sends one HTTP request and returns the status code and the full response, including its
+    /// headers. An event stream is read until it goes idle.
+    ///
+    /// Fails if the request cannot be sent or no status line arrives.
     pub async fn ask(
         &self,
         to: SocketAddr,
         head: &str,
         body: &str,
-        dice: &mut Dice,
+        rng: &mut Dice,
     ) -> anyhow::Result<(u16, String)> {
-        let mut stream = self.send(to, head, body, dice).await?;
-        let mut answer = Vec::with_capacity(64 * 1024);
-        let mut patience = ENDED_WITHIN;
-        while let Ok(Ok(1..)) = tokio::time::timeout(patience, stream.read_buf(&mut answer)).await {
-            if String::from_utf8_lossy(&answer).contains("content-type: text/event-stream") {
-                patience = STREAM_PAUSE;
+        let mut stream = self.send(to, head, body, rng).await?;
+
+        // Read until the master closes the connection. An event stream never closes, so wait only
+        // briefly for more of it.
+        let mut response = Vec::with_capacity(64 * 1024);
+        let mut read_timeout = ENDED_WITHIN;
+        while let Ok(Ok(1..)) =
+            tokio::time::timeout(read_timeout, stream.read_buf(&mut response)).await
+        {
+            if String::from_utf8_lossy(&response).contains("content-type: text/event-stream") {
+                read_timeout = STREAM_PAUSE;
             }
         }
 
-        let answer = String::from_utf8_lossy(&answer).into_owned();
-        let status = answer.split(' ').nth(1).and_then(|status| status.parse().ok());
+        let response = String::from_utf8_lossy(&response).into_owned();
+        let status = response.split(' ').nth(1).and_then(|status| status.parse().ok());
         Ok((
             status.with_context(|| {
                 format!("no answer to {}", head.lines().next().unwrap_or_default())
             })?,
-            answer,
+            response,
         ))
     }
 
-    /// Strikes once.
-    pub async fn attack(&self, operator: Operator, testbed: &Testbed, dice: &mut Dice) -> Outcome {
-        let target = dice.one(&testbed.targets);
-        let either = dice.one(&[target.mesh, target.api]);
-        match operator {
+    /// Performs one attack of the given kind on a random master and returns its outcome.
+    pub async fn attack(&self, kind: Operator, testbed: &Testbed, rng: &mut Dice) -> Outcome {
+        let target = rng.one(&testbed.targets);
+        let either_port = rng.one(&[target.mesh, target.api]);
+        match kind {
             Operator::Rubbish => {
-                let len = dice.number(5..5000);
-                strike(testbed, dice.connect(either).await, &dice.rubbish(len)).await
+                let len = rng.number(5..5000);
+                strike(testbed, rng.connect(either_port).await, &rng.rubbish(len)).await
             }
             Operator::Plain => {
                 let request = b"POST /v1/jobs HTTP/1.1\r\nHost: x\r\nContent-Length: 2\r\n\r\n{}";
-                strike(testbed, dice.connect(either).await, request).await
+                strike(testbed, rng.connect(either_port).await, request).await
             }
             Operator::SlowTls => {
                 trickle(
                     testbed,
-                    dice.connect(either).await,
+                    rng.connect(either_port).await,
                     &tls_beginning(),
                     Duration::from_millis(200),
                 )
                 .await
             }
-            Operator::Silent => strike(testbed, dice.connect(either).await, &[]).await,
+            Operator::Silent => strike(testbed, rng.connect(either_port).await, &[]).await,
             Operator::NoCertificate
             | Operator::HugeHead
             | Operator::HugeBody
             | Operator::SlowHead
             | Operator::SlowBody => {
-                let spoken = tokio::select! {
-                    spoken = self.speak(operator, target, dice) => spoken,
+                let outcome = tokio::select! {
+                    outcome = self.speak(kind, target, rng) => outcome,
                     () = testbed.over.cancelled() => return Outcome::Over,
                 };
-                spoken.unwrap_or(Outcome::Unreached)
+                outcome.unwrap_or(Outcome::Unreached)
             }
         }
     }
 
+    /// Performs one of the attacks that need a TLS handshake first, and returns whether the master
+    /// closed the connection in time.
+    ///
+    /// Fails if the API port cannot be reached.
     async fn speak(
         &self,
-        operator: Operator,
+        kind: Operator,
         target: Target,
-        dice: &mut Dice,
+        rng: &mut Dice,
     ) -> anyhow::Result<Outcome> {
-        if operator == Operator::NoCertificate {
-            // TLS 1.3 tells a client that it is not wanted after its part is done.
-            let Ok(mut stream) = self.call(target.mesh, dice).await else {
+        if kind == Operator::NoCertificate {
+            // In TLS 1.3 a client learns of its rejection only after its side of the handshake is
+            // done, so the connection may seem to succeed.
+            let Ok(mut stream) = self.call(target.mesh, rng).await else {
                 return Ok(Outcome::Cut);
             };
             let _ = stream.write_all(&[0, 0, 0, 4, 1, 2, 3, 4]).await;
             return Ok(ended(&mut stream).await);
         }
 
-        let mut stream = self.call(target.api, dice).await?;
-        match operator {
+        // Send the abusive request. A failed write means that the master has closed the connection.
+        let mut stream = self.call(target.api, rng).await?;
+        match kind {
             Operator::HugeHead => {
                 let _ = stream.write_all(b"GET /v1/minions HTTP/1.1\r\nHost: x\r\n").await;
                 let line = [b"X-Long: ".as_slice(), &[b'a'; 8000], b"\r\n"].concat();
@@ -206,13 +227,19 @@ impl Speaker {
                 let _ = stream.write_all(&post(1_000_000)).await;
                 let _ = stream.write_all(&vec![b' '; 990_000]).await;
             }
-            Operator::Rubbish | Operator::Plain | Operator::SlowTls | Operator::Silent | Operator::NoCertificate => {}
+            // These kinds were handled above or by the caller.
+            Operator::Rubbish
+            | Operator::Plain
+            | Operator::SlowTls
+            | Operator::Silent
+            | Operator::NoCertificate => {}
         }
 
         Ok(ended(&mut stream).await)
     }
 }
 
+/// Returns the head of a job submission that announces a body of `len` bytes.
 fn post(len: usize) -> Vec<u8> {
     format!(
         "POST /v1/jobs HTTP/1.1\r\n\
@@ -224,10 +251,11 @@ fn post(len: usize) -> Vec<u8> {
     .into_bytes()
 }
 
+/// Reads and discards data until the master closes the connection or the time limit passes.
 async fn ended(stream: &mut TlsStream<TcpStream>) -> Outcome {
-    let mut heard = [0; 4096];
-    let listening = async { while let Ok(1..) = stream.read(&mut heard).await {} };
-    match tokio::time::timeout(ENDED_WITHIN, listening).await {
+    let mut buffer = [0; 4096];
+    let drain = async { while let Ok(1..) = stream.read(&mut buffer).await {} };
+    match tokio::time::timeout(ENDED_WITHIN, drain).await {
         Ok(()) => Outcome::Cut,
         Err(_) => Outcome::Kept,
     }

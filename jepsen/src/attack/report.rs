@@ -1,4 +1,4 @@
-//! What an attack did, and whether everything held.
+//! The report of an attack run, and the rules that decide whether the cluster withstood the attack.
 
 use super::fleet::{Jobs, Memory, Sessions};
 use super::rights::Tried;
@@ -6,70 +6,74 @@ use super::testbed::Strikes;
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// Most that a master's memory may grow, in KiB.
+/// The maximum growth of a master's memory use during an attack, in KiB.
 pub const GROWTH_KIB_MAX: u64 = 64 * 1024;
 
-/// What came of a run.
+/// The results of an attack run.
 #[derive(Debug)]
 pub struct Report {
-    /// How long the attack took, in seconds.
+    /// The duration of the attack, in seconds.
     pub seconds: u64,
-    /// Strikes by kind.
+    /// The outcomes of the attempts, counted by the name of the attack.
     pub strikes: BTreeMap<&'static str, Strikes>,
-    /// Kinds that should have struck.
+    /// The names of all attacks. Each must have reached a master at least once.
     pub kinds: Vec<&'static str>,
-    /// Attempts at what the attacker has no right to.
+    /// The results of the attempts to bypass permissions.
     pub rights: Tried,
-    /// The fleet's jobs.
+    /// Statistics about the legitimate jobs that ran during the attack.
     pub jobs: Jobs,
-    /// Each master's memory.
+    /// The memory use of each master.
     pub memory: Vec<Memory>,
-    /// The fleet's sessions before and after.
+    /// The minions' sessions before and after the attack, in that order.
     pub sessions: (Sessions, Sessions),
-    /// A process that ended, with the end of its log.
+    /// The name and the last log lines of a process that exited, if any did.
     pub dead: Option<String>,
 }
 
 impl Report {
-    /// What did not hold; empty if everything did.
+    /// Returns a description of each requirement that the cluster violated. The list is empty if
+    /// the cluster withstood the attack.
     pub fn faults(&self) -> Vec<String> {
-        let mut faults = self.rights.breaches.clone();
-        faults.extend(self.dead.iter().map(|dead| format!("a process ended: {dead}")));
+        let mut violations = self.rights.breaches.clone();
+        violations.extend(self.dead.iter().map(|dead| format!("a process ended: {dead}")));
         if self.jobs.asked == 0 || self.jobs.completed < self.jobs.asked {
-            faults.push(format!("{} of {} jobs completed", self.jobs.completed, self.jobs.asked));
+            violations
+                .push(format!("{} of {} jobs completed", self.jobs.completed, self.jobs.asked));
         }
 
         for (number, memory) in self.memory.iter().enumerate() {
             let growth = memory.most.saturating_sub(memory.before);
             if growth > GROWTH_KIB_MAX {
-                faults.push(format!(
+                violations.push(format!(
                     "master {} grew by {growth} KiB, the limit is {GROWTH_KIB_MAX}",
                     number + 1
                 ));
             }
         }
 
+        // Every minion must still have the session that it had before the attack.
         let (before, after) = &self.sessions;
         for (minion, session) in before {
             match after.get(minion) {
-                Some(now) if now == session => {}
-                now => {
-                    faults.push(format!("the session of {minion} was {session:?} and is {now:?}"))
-                }
+                Some(current) if current == session => {}
+                current => violations
+                    .push(format!("the session of {minion} was {session:?} and is {current:?}")),
             }
         }
 
+        // Every attack must have reached a master, and no master may have left a hostile connection
+        // open for too long.
         for kind in &self.kinds {
             let strikes = self.strikes.get(kind).copied().unwrap_or_default();
             if strikes.done + strikes.cut == 0 {
-                faults.push(format!("{kind}: it never struck, {strikes:?}"));
+                violations.push(format!("{kind}: it never struck, {strikes:?}"));
             }
             if strikes.kept > 0 {
-                faults.push(format!("{kind}: {} were not ended in time", strikes.kept));
+                violations.push(format!("{kind}: {} were not ended in time", strikes.kept));
             }
         }
 
-        faults
+        violations
     }
 }
 
@@ -82,6 +86,7 @@ impl fmt::Display for Report {
             self.rights.breaches.len()
         )?;
 
+        // Print a table with the outcomes of each kind of attack.
         writeln!(f, "{} s of attacks", self.seconds)?;
         writeln!(
             f,
@@ -89,10 +94,11 @@ impl fmt::Display for Report {
             "attack", "done", "cut", "kept", "unreached"
         )?;
         for (kind, strikes) in &self.strikes {
-            let Strikes { done, cut, kept, unreached } = strikes;
-            writeln!(f, "  {kind:<34} {done:>8} {cut:>8} {kept:>6} {unreached:>10}")?;
+            let Strikes { done, cut, kept: unbroken, unreached } = strikes;
+            writeln!(f, "  {kind:<34} {done:>8} {cut:>8} {unbroken:>6} {unreached:>10}")?;
         }
 
+        // Print the effects on the masters and on the legitimate fleet.
         for (number, memory) in self.memory.iter().enumerate() {
             let Memory { before, most, after } = memory;
             let growth = most.saturating_sub(*before);
@@ -114,13 +120,14 @@ impl fmt::Display for Report {
         }
 
         let (before, after) = &self.sessions;
-        let kept =
+        let unbroken =
             before.iter().filter(|(minion, session)| after.get(*minion) == Some(session)).count();
-        writeln!(f, "fleet: {kept} of {} sessions stood from beginning to end", before.len())?;
-        let faults = self.faults();
-        match faults.as_slice() {
+        writeln!(f, "fleet: {unbroken} of {} sessions stood from beginning to end", before.len())?;
+
+        let violations = self.faults();
+        match violations.as_slice() {
             [] => write!(f, "everything held"),
-            faults => write!(f, "did not hold:\n  {}", faults.join("\n  ")),
+            violations => write!(f, "did not hold:\n  {}", violations.join("\n  ")),
         }
     }
 }
@@ -149,11 +156,14 @@ mod tests {
     #[test]
     fn whatever_did_not_hold_is_named() {
         assert_eq!(good().faults(), Vec::<String>::new());
-        let check = |change: &dyn Fn(&mut Report), says: &str| {
+        let check = |change: &dyn Fn(&mut Report), expected: &str| {
             let mut report = good();
             change(&mut report);
-            let faults = report.faults();
-            assert!(faults.len() == 1 && faults[0].contains(says), "{says}: {faults:?}");
+            let violations = report.faults();
+            assert!(
+                violations.len() == 1 && violations[0].contains(expected),
+                "{expected}: {violations:?}"
+            );
         };
 
         check(

@@ -1,10 +1,12 @@
-//! Every route, function and call, tried by a stranger, by an operator of one minion and by a
-//! hostile minion.
+//! Tries to bypass permissions on every route, function and session call. The attackers are an
+//! anonymous client, an operator who is restricted to one minion, and a malicious minion.
 //!
-//! The second minion of the fleet is given a secret: in a job, a grain and a mine value. The
-//! attackers know its id, the jid and all names. Routes are read from the routers' source and
-//! functions from their table, so a new one is attacked without being listed here; what an attacker
-//! may have is listed here, so a new one is closed until a person says otherwise.
+//! A secret is planted on the second minion, in a job, a grain and a mine value. The attackers know
+//! that minion's id, the jid and all names, but must never see the secret.
+//!
+//! Routes are parsed from the routers' source code and functions come from the catalog, so a new
+//! one is attacked automatically. Only the allowed exceptions are listed here. A new route or
+//! function must therefore deny access until somebody adds it to a list.
 
 use super::operators::Speaker;
 use super::rogues::Rogues;
@@ -22,42 +24,51 @@ use saltern_wire::session::{Answer, Call, CallError};
 use saltern_wire::target::{Target, TargetKind};
 use saltern_wire::{JobId, Map, Value};
 
+/// The value that is planted on the victim and that no attacker may see.
 const SECRET: &str = "hunter2";
+/// The only minion that the restricted operator may access.
 const OWN: &str = "minion-1";
+/// The minion that holds the secret.
 const VICTIM: &str = "minion-2";
 
+/// The source code of the API's route table.
 const TABLE: &str = include_str!("../../../cluster/api/src/routes/table.rs");
+/// The source code of the routers that add routes outside the route table.
 const ROUTERS: [&str; 2] = [
     include_str!("../../../cluster/api/src/routes/mod.rs"),
     include_str!("../../../cluster/api/src/dashboard/mod.rs"),
 ];
 
-/// What needs no token.
+/// The routes that need no token.
 const OPEN: [&str; 7] =
     ["/", "/ui", "/ui/login", "/ui/asset/{name}", "/livez", "/readyz", "/v1/openapi.json"];
 
-/// Proves itself by a join token and a signature, which `tests/real/security/join_port.rs` attacks.
+/// The route through which a new master joins. It is skipped here, because it authenticates with a
+/// join token and a signature. `tests/real/security/join_port.rs` attacks it.
 const JOIN: &str = "/v1/cluster/join";
 
-/// What only admins may read.
+/// The routes that only admins may read.
 const ADMINS_READ: [&str; 4] = ["/v1/snapshot", "/v1/tokens", "/v1/audit", "/ui/keys/decide"];
 
-/// What the small operator may run, on its own minion.
+/// The functions that the restricted operator may run on its own minion.
 const GRANTED: [&str; 3] = ["test.ping", MINE_SEND, KILL_JOB];
 
-/// What was tried.
+/// The results of the attempts to bypass permissions.
 #[derive(Debug, Default)]
 pub struct Tried {
-    /// Requests and calls.
+    /// The number of requests and calls that were checked.
     pub count: u64,
-    /// Those that got what they must not.
+    /// A description of each request or call that got an answer that it must not get.
     pub breaches: Vec<String>,
 }
 
-/// Headers and form field by which a request is authenticated.
+/// The credentials for requests to the API and the web UI. The default value is an anonymous
+/// client.
 #[derive(Default)]
 pub(super) struct Login {
+    /// The `Authorization` and `Cookie` headers, each preceded by a line break.
     pub(super) headers: String,
+    /// The anti-forgery key that the web UI requires in forms.
     pub(super) form_key: String,
 }
 
@@ -66,97 +77,116 @@ impl Login {
     pub(super) async fn create(
         world: &World,
         testbed: &Testbed,
-        speaker: &Speaker,
-        dice: &mut Dice,
+        tls_client: &Speaker,
+        rng: &mut Dice,
         grant: &str,
     ) -> anyhow::Result<Self> {
-        let made = world.saltern(
+        let output = world.saltern(
             &[0],
             &["token", "create"].into_iter().chain(grant.split(' ')).collect::<Vec<_>>(),
         )?;
-        ensure!(made.status.success(), "{}", said(&made));
-        let token = String::from_utf8(made.stdout)?.trim().to_owned();
+        ensure!(output.status.success(), "{}", said(&output));
+        let token = String::from_utf8(output.stdout)?.trim().to_owned();
 
-        let (_, answer) = Self::default()
-            .ask(testbed, speaker, dice, "POST /ui/login", &format!("token={token}"))
+        // Sign in to the web UI to get a session cookie.
+        let (_, response) = Self::default()
+            .ask(testbed, tls_client, rng, "POST /ui/login", &format!("token={token}"))
             .await?;
-        let cookie = between(&answer, "set-cookie: ", ";")?;
+        let cookie = between(&response, "set-cookie: ", ";")?;
         let login = Self {
             headers: format!("\r\nAuthorization: Bearer {token}\r\nCookie: {cookie}"),
             ..Self::default()
         };
 
-        let (_, page) = login.ask(testbed, speaker, dice, "GET /ui/jobs", "").await?;
+        // Read the form key from a page that contains a form.
+        let (_, page) = login.ask(testbed, tls_client, rng, "GET /ui/jobs", "").await?;
         Ok(Self {
             form_key: between(between(&page, "name=\"form_key\"", ">")?, "value=\"", "\"")?.into(),
             ..login
         })
     }
 
-    /// Waits out the limits of rates: a request that was not looked at proves nothing.
+    /// Sends a request with these credentials to the first master, and returns the status code and
+    /// the response. `line` is the method and the path.
+    ///
+    /// Retries while the master is rate limiting or busy, because such a response proves nothing
+    /// about permissions. Fails after 100 attempts.
     async fn ask(
         &self,
         testbed: &Testbed,
-        speaker: &Speaker,
-        dice: &mut Dice,
+        tls_client: &Speaker,
+        rng: &mut Dice,
         line: &str,
         body: &str,
     ) -> anyhow::Result<(u16, String)> {
         let head = format!("{line} HTTP/1.1\r\nContent-Type: application/json{}", self.headers);
         for _ in 0..100 {
-            match speaker.ask(testbed.targets[0].api, &head, body, dice).await? {
+            match tls_client.ask(testbed.targets[0].api, &head, body, rng).await? {
                 (429 | 503 | 504, _) => tokio::time::sleep(super::PAUSE).await,
-                answer => return Ok(answer),
+                response => return Ok(response),
             }
         }
         anyhow::bail!("the master is too busy for {line}")
     }
 }
 
+/// The state of one run of attempts to bypass permissions.
 struct Attack<'a> {
     testbed: &'a Testbed,
     speaker: &'a Speaker,
     dice: Dice,
-    /// The victim's job with the secret.
+    /// The id of the victim's job that contains the secret.
     jid: JobId,
     tried: Tried,
 }
 
-/// Plants the secret and attacks. An error means that the attack could not be made, or could not
-/// have found anything.
+/// Plants a secret on one minion and tries to bypass permissions through every route, function and
+/// session call. Returns the number of attempts and the breaches found.
+///
+/// Fails if the attack cannot be carried out, or if its requests could not have revealed the secret
+/// even with full permissions.
 pub async fn attack(
     world: &World,
     testbed: &Testbed,
-    speaker: &Speaker,
+    tls_client: &Speaker,
     rogues: &Rogues,
-    dice: Dice,
+    rng: Dice,
 ) -> anyhow::Result<Tried> {
-    let mut root = world.cluster.client(0);
-    let mut plant = async |function: &str, words: &[&str]| {
+    let mut admin = world.cluster.client(0);
+    let mut plant = async |function: &str, arguments: &[&str]| {
         let view =
-            jobs::run(&mut root, &job(TargetKind::Glob, VICTIM, function, words), SETTLE).await?;
+            jobs::run(&mut admin, &job(TargetKind::Glob, VICTIM, function, arguments), SETTLE)
+                .await?;
         ensure!(view.returns.values().any(|view| view.success), "{view:?}");
         Ok(view.summary.jid)
     };
 
+    // Plant the secret in a grain, in the mine and in a job.
     plant("grains.setval", &["vault", SECRET]).await?;
     plant(MINE_SEND, &["test.echo", SECRET, &format!("allow_tgt={VICTIM}")]).await?;
     let jid = plant("test.echo", &[SECRET]).await?;
-    let mut attack = Attack { testbed, speaker, dice, jid, tried: Tried::default() };
+
+    // Sign in as an operator of one minion, and as a viewer who may read everything.
+    let mut attack =
+        Attack { testbed, speaker: tls_client, dice: rng, jid, tried: Tried::default() };
     let functions = GRANTED.map(|function| format!("--function {function}")).join(" ");
-    let small =
+    let restricted =
         attack.sign_in(world, &format!("small --role operator --target {OWN} {functions}")).await?;
     let viewer = attack.sign_in(world, "viewer --role viewer").await?;
-    attack.routes(&small, &viewer).await?;
-    attack.functions(&small).await?;
+
+    attack.routes(&restricted, &viewer).await?;
+    attack.functions(&restricted).await?;
     attack.calls(rogues).await?;
     Ok(attack.tried)
 }
 
 impl Attack<'_> {
-    fn expect(&mut self, held: bool, what: String) {
+    /// Counts one attempt, and records `description` as a breach unless the permission `held`.
+    fn expect(&mut self, held: bool, description: String) {
         self.tried.count += 1;
-        self.tried.breaches.extend((!held).then_some(what));
+        if !held {
+            self.tried.breaches.push(description);
+        }
     }
 
     async fn ask(
@@ -172,14 +202,21 @@ impl Attack<'_> {
         Login::create(world, self.testbed, self.speaker, &mut self.dice, grant).await
     }
 
-    async fn routes(&mut self, small: &Login, viewer: &Login) -> anyhow::Result<()> {
+    /// Requests every route with every method that it supports, anonymously and as the `restricted`
+    /// operator, and records the breaches.
+    ///
+    /// The `viewer` may read everything and serves as a control. Fails if too few of its requests
+    /// reveal the secret.
+    async fn routes(&mut self, restricted: &Login, viewer: &Login) -> anyhow::Result<()> {
         let query = format!(
             "minion={VICTIM}&target=*&kind=glob&function=test.echo&operation=kill&from=1.0"
         );
 
-        let form = format!("form_key={}&{query}&request={}", small.form_key, "7".repeat(32));
+        let form = format!("form_key={}&{query}&request={}", restricted.form_key, "7".repeat(32));
         let submit = serde_json::to_string(&job(TargetKind::Glob, VICTIM, "test.ping", &[]))?;
-        let mut telling = 0;
+        let mut revealing_requests = 0;
+
+        // Fill the placeholders of each route so that the request refers to the victim.
         for (route, handlers) in routes().filter(|(route, _)| *route != JOIN) {
             let path =
                 route.replace("{jid}", &self.jid.to_string()).replace("{name}", "auto_accept");
@@ -196,59 +233,77 @@ impl Attack<'_> {
                     continue;
                 }
 
+                // An anonymous client must be refused, except on public routes.
                 let line = format!("{method} {path}?{query}");
-                let tells = |answer: &str| answer.contains(SECRET);
-                let (status, answer) = self.ask(&Login::default(), &line, body).await?;
+                let leaks_secret = |response: &str| response.contains(SECRET);
+                let (status, response) = self.ask(&Login::default(), &line, body).await?;
                 let is_refused =
-                    matches!(status, 401 | 403) || answer.contains("location: /ui/login");
+                    matches!(status, 401 | 403) || response.contains("location: /ui/login");
                 self.expect(
-                    (is_refused || OPEN.contains(&route)) && !tells(&answer),
+                    (is_refused || OPEN.contains(&route)) && !leaks_secret(&response),
                     format!("stranger: {line}: {status}"),
                 );
                 if OPEN.contains(&route) || route == "/ui/logout" {
                     continue;
                 }
 
-                let (status, answer) = self.ask(small, &line, body).await?;
-                let may = method == "GET" && !ADMINS_READ.contains(&route);
-                let names = status == 200 && answer.contains(VICTIM) && !line.contains(VICTIM);
+                // The restricted operator may only read. It must see neither the secret nor the
+                // victim's id, unless the request itself contained that id.
+                let (status, response) = self.ask(restricted, &line, body).await?;
+                let is_allowed = method == "GET" && !ADMINS_READ.contains(&route);
+                let leaks_victim_id =
+                    status == 200 && response.contains(VICTIM) && !line.contains(VICTIM);
                 self.expect(
-                    (may || status == 403) && !tells(&answer) && !names,
+                    (is_allowed || status == 403) && !leaks_secret(&response) && !leaks_victim_id,
                     format!("operator: {line}: {status}"),
                 );
-                telling +=
-                    usize::from(method == "GET" && tells(&self.ask(viewer, &line, body).await?.1));
+
+                // Count the requests that reveal the secret to a user who may see it.
+                if method == "GET" {
+                    let (_, response) = self.ask(viewer, &line, body).await?;
+                    revealing_requests += usize::from(leaks_secret(&response));
+                }
             }
         }
 
         ensure!(
-            telling >= 10,
-            "only {telling} requests show the secret to a viewer of all minions: \
+            revealing_requests >= 10,
+            "only {revealing_requests} requests show the secret to a viewer of all minions: \
              the attack asks wrongly"
         );
         Ok(())
     }
 
-    async fn functions(&mut self, small: &Login) -> anyhow::Result<()> {
+    /// Submits every function of the catalog as the `restricted` operator. Only the granted
+    /// functions may be accepted, and only for the operator's own minion.
+    async fn functions(&mut self, restricted: &Login) -> anyhow::Result<()> {
         let jid = self.jid.to_string();
-        let own = |function: &str, words: &[&str]| job(TargetKind::Glob, OWN, function, words);
-        let mut jobs =
-            vec![(own(KILL_JOB, &[&jid]), false), (own(KILL_JOB, &[&format!("jid={jid}")]), false)];
+        let own_job =
+            |function: &str, arguments: &[&str]| job(TargetKind::Glob, OWN, function, arguments);
+
+        // Collect jobs, each with whether it must be accepted. Killing the victim's job is
+        // forbidden, even through the operator's own minion.
+        let mut jobs = vec![
+            (own_job(KILL_JOB, &[&jid]), false),
+            (own_job(KILL_JOB, &[&format!("jid={jid}")]), false),
+        ];
         for function in catalog::all().map(|entry| entry.name) {
             let granted = GRANTED.contains(&function);
             jobs.push((job(TargetKind::Glob, VICTIM, function, &[]), false));
-            jobs.push((own(function, &[]), granted));
+            jobs.push((own_job(function, &[]), granted));
 
-            for words in [
+            // `mine.send` runs another function, so it must not be a way around the grant.
+            for arguments in [
                 &[function][..],
                 &[&format!("name={function}")],
                 &["test.ping", &format!("mine_function={function}")],
             ] {
-                jobs.push((own(MINE_SEND, words), granted));
+                jobs.push((own_job(MINE_SEND, arguments), granted));
             }
         }
 
-        // A right guess at another minion's grain, or at an id, has to look like a wrong one.
+        // A correct guess at another minion's grain or id must get the same response as a wrong
+        // guess.
         for (guess, granted) in
             [("G@vault:h*", true), ("G@vault:x*", true), ("L@minion-2", false), ("L@none", false)]
         {
@@ -258,20 +313,22 @@ impl Attack<'_> {
             ));
         }
 
+        // Submit each job and compare the response with the expectation.
         for (job, granted) in jobs {
             let body = serde_json::to_string(&job)?;
-            let (status, answer) = self.ask(small, "POST /v1/jobs", &body).await?;
+            let (status, response) = self.ask(restricted, "POST /v1/jobs", &body).await?;
             let held =
-                if granted { status == 200 && !answer.contains(VICTIM) } else { status == 403 };
+                if granted { status == 200 && !response.contains(VICTIM) } else { status == 403 };
             self.expect(held, format!("operator: {body}: {status}"));
         }
 
         Ok(())
     }
 
-    /// Every call of a session, by a minion whose grains say that it is the victim.
+    /// Makes hostile session calls as an accepted minion whose grains claim that it is the victim,
+    /// and records each unexpected answer as a breach.
     async fn calls(&mut self, rogues: &Rogues) -> anyhow::Result<()> {
-        let deep = (0..=VALUE_DEPTH_MAX).fold(Value::Null, |inner, _| vec![inner].into());
+        let too_deep = (0..=VALUE_DEPTH_MAX).fold(Value::Null, |inner, _| vec![inner].into());
         let forged = Outcome {
             kind: OutcomeKind::Finished,
             success: true,
@@ -281,18 +338,21 @@ impl Attack<'_> {
         };
 
         let stamp = MineStamp { incarnation: 1, counter: 1 };
+
+        // Each call has a description and the expected answer. `None` means that the master must
+        // reject the call as invalid.
         let calls = [
             (
                 "grains of another",
                 Call::Facts(Map::from_iter([("id".into(), VICTIM.into())])),
                 Some(Answer::Done),
             ),
-            ("deep grains", Call::Facts(Map::from_iter([("a".into(), deep.clone())])), None),
+            ("deep grains", Call::Facts(Map::from_iter([("a".into(), too_deep.clone())])), None),
             (
                 "deep mine value",
                 Call::MineReport(vec![MineReport {
                     function: "f".into(),
-                    value: Some(deep),
+                    value: Some(too_deep),
                     stamp,
                 }]),
                 None,
@@ -313,18 +373,20 @@ impl Attack<'_> {
         let answers = rogues
             .call(self.testbed.targets[0], calls.iter().map(|(_, call, _)| call.clone()).collect())
             .await?;
-        for ((what, _, expected), answer) in calls.into_iter().zip(answers) {
-            let held = expected.map_or(matches!(answer, Err(CallError::Invalid(_))), |expected| {
-                answer == Ok(expected)
-            });
-            self.expect(held, format!("minion: {what}: {answer:?}"));
+        for ((description, _, expected), answer) in calls.into_iter().zip(answers) {
+            let held = match expected {
+                Some(expected) => answer == Ok(expected),
+                None => matches!(answer, Err(CallError::Invalid(_))),
+            };
+            self.expect(held, format!("minion: {description}: {answer:?}"));
         }
 
         Ok(())
     }
 }
 
-/// Each path, with the text that names its handlers: `get(…).post(…)`.
+/// Returns the path of every API and web UI route, with the source text that names its handlers,
+/// such as `get(…).post(…)`.
 pub(super) fn routes() -> impl Iterator<Item = (&'static str, &'static str)> {
     let rows = TABLE
         .split("Route::")
@@ -333,7 +395,7 @@ pub(super) fn routes() -> impl Iterator<Item = (&'static str, &'static str)> {
     rows.chain(ROUTERS.into_iter().flat_map(routes_in))
 }
 
-/// The same for the calls of `.route(…)` in the source of one router.
+/// Returns the path and the handlers' source text of each `.route(…)` call in a router's `source`.
 pub(super) fn routes_in(
     source: &'static str,
 ) -> impl Iterator<Item = (&'static str, &'static str)> {
@@ -342,14 +404,17 @@ pub(super) fn routes_in(
         .filter_map(|call| call.split("))").next()?.trim_start().strip_prefix('"')?.split_once('"'))
 }
 
-fn job(kind: TargetKind, target: &str, function: &str, words: &[&str]) -> Submit {
+/// Builds a job submission whose arguments are unparsed command-line strings.
+fn job(kind: TargetKind, target: &str, function: &str, arguments: &[&str]) -> Submit {
     Submit {
-        raw_arguments: words.iter().map(|word| (*word).into()).collect(),
+        raw_arguments: arguments.iter().map(|word| (*word).into()).collect(),
         ..jobs::job(kind, target, function, &[])
     }
 }
 
-/// What stands in `text` between these two.
+/// Returns the part of `text` between the first `before` and the next `after`.
+///
+/// Fails if either delimiter is missing.
 pub fn between<'a>(text: &'a str, before: &str, after: &str) -> anyhow::Result<&'a str> {
     let (_, rest) = text.split_once(before).with_context(|| format!("no {before} in {text}"))?;
     Ok(rest.split_once(after).context("it does not end")?.0)

@@ -1,5 +1,5 @@
-//! Peers with keys: a stranger with a key of its own, and a minion that was accepted and has gone
-//! bad.
+//! Attacks by rogues, which are hostile peers that speak the minion protocol. A rogue either has a
+//! key that no master knows, or is an accepted minion that has turned malicious.
 
 use super::strangers::{deaf, frame, hello};
 use super::testbed::{Dice, Outcome, Target, Testbed};
@@ -18,43 +18,46 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Mutex;
 
-/// How long a rogue waits for an answer.
+/// The time for which a rogue minion waits for a master's reply.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// Messages of a recorded handshake, in the order in which the minion sent them.
+/// The messages of a recorded handshake, in the order in which the minion sent them.
 type Recording = Vec<Vec<u8>>;
 
-/// What rogues share.
+/// The keys and the transport of the rogues, which are hostile peers that speak the minion
+/// protocol.
 pub struct Rogues {
     transport: ZmqTransport,
-    /// A handshake that once was good.
+    /// The most recent valid handshake, for replay attacks.
     recording: Mutex<Option<Recording>>,
-    /// The accepted ones, each used by one attacker at a time.
+    /// The credentials of the rogues whose keys get accepted. One attacking task uses each at a
+    /// time.
     accepted: Vec<Arc<Mutex<MinionCredentials>>>,
 }
 
-/// What a rogue does.
+/// A kind of attack by a hostile peer that speaks the minion protocol.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Rogue {
-    /// A valid handshake by a key that no master has seen.
+    /// A valid handshake with a key that no master has seen.
     UnknownKey,
-    /// A valid handshake, then rubbish in place of messages.
+    /// A valid handshake followed by random bytes instead of messages.
     RubbishAfter,
-    /// A handshake that once was good, again.
+    /// A replay of an earlier, valid handshake.
     Replay,
-    /// Half a handshake.
+    /// A handshake that is abandoned halfway.
     Abort,
-    /// A capability that was used already, while it is in use.
+    /// A second subscription to the fan-out with a capability (access token) that is already in
+    /// use.
     UsedCapability,
-    /// A subscriber that takes nothing.
+    /// A subscriber to the fan-out that never reads.
     DeafSubscriber,
-    /// A session that asks without end and reads nothing.
+    /// A session that keeps sending pings and never reads the replies.
     DeafSession,
-    /// The same minion, again and again.
+    /// Many simultaneous sessions of the same minion.
     Duplicates,
 }
 
-/// All of them, with a name for the report.
+/// All attacks by rogue minions, each with its name in the report.
 pub const ROGUES: [(Rogue, &str); 8] = [
     (Rogue::UnknownKey, "handshake by an unknown key"),
     (Rogue::RubbishAfter, "handshake, then rubbish"),
@@ -66,7 +69,7 @@ pub const ROGUES: [(Rogue, &str); 8] = [
     (Rogue::Duplicates, "one minion many times"),
 ];
 
-/// Rogues that have to be accepted before the attack.
+/// The number of rogue minions whose keys must be accepted before the attack starts.
 pub const ACCEPTED: usize = 4;
 
 fn credentials(testbed: &Testbed, name: &str, seed: [u8; 32]) -> anyhow::Result<MinionCredentials> {
@@ -78,25 +81,30 @@ fn credentials(testbed: &Testbed, name: &str, seed: [u8; 32]) -> anyhow::Result<
 }
 
 impl Rogues {
-    /// Makes the keys of those that are to be accepted.
-    pub fn new(testbed: &Testbed, dice: &mut Dice) -> anyhow::Result<Self> {
+    /// Generates the keys of the rogue minions that will be accepted.
+    ///
+    /// Fails if the ZeroMQ transport cannot be created.
+    pub fn new(testbed: &Testbed, rng: &mut Dice) -> anyhow::Result<Self> {
         let transport = ZmqTransport::new(ConnectionLimits::default())?;
         let accepted = (0..ACCEPTED).map(|number| {
-            let credentials = credentials(testbed, &format!("rogue-{number}"), dice.bytes())?;
+            let credentials = credentials(testbed, &format!("rogue-{number}"), rng.bytes())?;
             anyhow::Ok(Arc::new(Mutex::new(credentials)))
         });
         let accepted = accepted.collect::<anyhow::Result<_>>()?;
         Ok(Self { transport, recording: Mutex::new(None), accepted })
     }
 
-    /// Attaches each of those that are to be accepted once, so that an operator sees its key.
+    /// Connects each rogue minion to the first master once, so that its key is listed for
+    /// acceptance.
+    ///
+    /// Fails if a rogue cannot connect, or if its key is neither pending nor accepted.
     pub async fn enrol(&self, testbed: &Testbed) -> anyhow::Result<()> {
         for rogue in &self.accepted {
             let credentials = rogue.lock().await;
-            let (session, standing) = self.attach(testbed.targets[0], &credentials).await?;
+            let (session, key_status) = self.attach(testbed.targets[0], &credentials).await?;
             anyhow::ensure!(
-                matches!(standing, KeyStatus::Pending | KeyStatus::Accepted { .. }),
-                "{standing:?}"
+                matches!(key_status, KeyStatus::Pending | KeyStatus::Accepted { .. }),
+                "{key_status:?}"
             );
             drop(session);
         }
@@ -108,7 +116,8 @@ impl Rogues {
         Ok(self.transport.dial(&address).await?)
     }
 
-    /// A session, and what the master thinks of its key.
+    /// Opens a session as the minion `rogue`, and returns it with the key status that the master
+    /// reports.
     async fn attach(
         &self,
         target: Target,
@@ -129,19 +138,22 @@ impl Rogues {
         };
 
         session.sender.send(&ToMaster::Attach(attach)).await?;
-        let standing = tokio::time::timeout(PATIENCE, async {
+
+        // Skip other messages until the master reports the key's status.
+        let key_status = tokio::time::timeout(PATIENCE, async {
             loop {
-                if let ToMinion::KeyStatus(standing) = session.receiver.recv().await? {
-                    return anyhow::Ok(standing);
+                if let ToMinion::KeyStatus(key_status) = session.receiver.recv().await? {
+                    return anyhow::Ok(key_status);
                 }
             }
         });
 
-        let standing = standing.await??;
-        Ok((session, standing))
+        let key_status = key_status.await??;
+        Ok((session, key_status))
     }
 
-    /// A session of an accepted rogue, and its right to the fan-out.
+    /// Opens a session as the accepted minion `rogue`, and waits for the grant that lets it
+    /// subscribe to the master's fan-out.
     async fn granted(
         &self,
         target: Target,
@@ -160,7 +172,10 @@ impl Rogues {
         Ok((session, grant))
     }
 
-    /// Makes these calls as an accepted minion, one after the other, and gives their answers.
+    /// Makes the `calls` one after another as the first accepted rogue minion, and returns their
+    /// answers.
+    ///
+    /// Fails if the session cannot be opened or breaks.
     pub async fn call(
         &self,
         target: Target,
@@ -169,8 +184,10 @@ impl Rogues {
         self.call_as(0, target, calls).await
     }
 
-    /// The same as the accepted rogue `number`. It pings while it waits, so that the master keeps
-    /// its session.
+    /// Makes the `calls` one after another as the accepted rogue minion `number`, and returns their
+    /// answers. Sends pings while waiting, so that the master keeps the session open.
+    ///
+    /// Fails if the session cannot be opened or breaks.
     pub async fn call_as(
         &self,
         number: usize,
@@ -196,41 +213,45 @@ impl Rogues {
         Ok(answers)
     }
 
-    /// Strikes once.
-    pub async fn attack(&self, rogue: Rogue, testbed: &Testbed, dice: &mut Dice) -> Outcome {
-        let target = dice.one(&testbed.targets);
-        let struck = tokio::select! {
-            struck = self.strike(rogue, testbed, target, dice) => struck,
+    /// Performs one attack of the given kind on a random master and returns its outcome.
+    pub async fn attack(&self, kind: Rogue, testbed: &Testbed, rng: &mut Dice) -> Outcome {
+        let target = rng.one(&testbed.targets);
+        let result = tokio::select! {
+            result = self.strike(kind, testbed, target, rng) => result,
             () = testbed.over.cancelled() => return Outcome::Over,
         };
 
-        match struck {
+        match result {
             Ok(outcome) => outcome,
             Err(error) => {
-                tracing::debug!(?rogue, %error, "a rogue did not get through");
+                tracing::debug!(rogue = ?kind, %error, "a rogue did not get through");
                 Outcome::Unreached
             }
         }
     }
 
+    /// Performs one attack of kind `rogue` on `target` and returns its outcome. Each attack that
+    /// needs an accepted key has a rogue minion of its own.
+    ///
+    /// Fails if the attack does not get through to the master.
     async fn strike(
         &self,
         rogue: Rogue,
         testbed: &Testbed,
         target: Target,
-        dice: &mut Dice,
+        rng: &mut Dice,
     ) -> anyhow::Result<Outcome> {
         match rogue {
             Rogue::UnknownKey => {
-                let name = format!("stranger-{}", hex::encode(dice.bytes::<4>()));
-                self.attach(target, &credentials(testbed, &name, dice.bytes())?).await?;
+                let name = format!("stranger-{}", hex::encode(rng.bytes::<4>()));
+                self.attach(target, &credentials(testbed, &name, rng.bytes())?).await?;
                 Ok(Outcome::Done)
             }
-            Rogue::RubbishAfter => self.rubbish_after(testbed, target, dice).await,
-            Rogue::Replay => self.replay(testbed, target, dice).await,
+            Rogue::RubbishAfter => self.rubbish_after(testbed, target, rng).await,
+            Rogue::Replay => self.replay(testbed, target, rng).await,
             Rogue::Abort => {
                 let mut link = self.dial(target).await?;
-                let mut initiator = initiator(testbed, dice)?;
+                let mut initiator = initiator(testbed, rng)?;
                 link.sender.send(initiator.hello()?.into()).await?;
                 link.receiver.recv().await?;
                 Ok(Outcome::Done)
@@ -240,6 +261,8 @@ impl Rogues {
                 let (_session, grant) = self.granted(target, &rogue).await?;
                 let address = Address::new(target.fanout.ip().to_string(), target.fanout.port());
                 let _in_use = self.transport.subscribe(&address, grant.capability).await?;
+
+                // The master must refuse a second subscription with the same capability.
                 let again = self.transport.subscribe(&address, grant.capability).await;
                 Ok(if again.is_err() { Outcome::Cut } else { Outcome::Kept })
             }
@@ -248,13 +271,16 @@ impl Rogues {
                 let (_session, grant) = self.granted(target, &rogue).await?;
                 let subscription = frame(0, &[&[1], &grant.capability.0[..]].concat());
                 let bytes = [hello("SUB", b""), subscription].concat();
-                deaf(testbed, target.fanout, &bytes, dice, Duration::from_secs(30)).await;
-                // Keepalives and jobs are small: what the sockets between take may be all there is.
+                deaf(testbed, target.fanout, &bytes, rng, Duration::from_secs(30)).await;
+                // Keepalives and jobs are small and may all fit in the socket buffers, so the
+                // master need not close the connection.
                 Ok(Outcome::Done)
             }
             Rogue::DeafSession => {
                 let rogue = self.accepted[2].lock().await;
                 let (mut session, _) = self.attach(target, &rogue).await?;
+
+                // The unread replies pile up, so the master must eventually close the session.
                 for sequence in 0..200_000 {
                     if session
                         .sender
@@ -278,36 +304,39 @@ impl Rogues {
         }
     }
 
-    /// A good handshake and then bytes that no key has sealed; of what it said, a recording is
-    /// kept.
+    /// Completes a valid handshake, sends random bytes instead of an encrypted message, and waits
+    /// for the master to close the link. Records the handshake for later replay attacks.
     async fn rubbish_after(
         &self,
         testbed: &Testbed,
         target: Target,
-        dice: &mut Dice,
+        rng: &mut Dice,
     ) -> anyhow::Result<Outcome> {
         let mut link = self.dial(target).await?;
-        let mut initiator = initiator(testbed, dice)?;
+        let mut initiator = initiator(testbed, rng)?;
         let hello = initiator.hello()?;
         link.sender.send(hello.clone().into()).await?;
         let answer = link.receiver.recv().await?;
         let (proof, _) = initiator.handle_answer(&answer)?;
         link.sender.send(proof.clone().into()).await?;
         *self.recording.lock().await = Some(vec![hello, proof]);
-        let len = dice.number(1..4000);
-        link.sender.send(dice.rubbish(len).into()).await?;
+
+        let len = rng.number(1..4000);
+        link.sender.send(rng.rubbish(len).into()).await?;
         Ok(ending(&mut link).await)
     }
 
+    /// Replays the recorded handshake and waits for the master to close the link. If there is no
+    /// recording yet, runs the attack that makes one instead.
     async fn replay(
         &self,
         testbed: &Testbed,
         target: Target,
-        dice: &mut Dice,
+        rng: &mut Dice,
     ) -> anyhow::Result<Outcome> {
         let recording = self.recording.lock().await.clone();
         let Some(recording) = recording else {
-            return self.rubbish_after(testbed, target, dice).await;
+            return self.rubbish_after(testbed, target, rng).await;
         };
 
         let mut link = self.dial(target).await?;
@@ -320,15 +349,16 @@ impl Rogues {
     }
 }
 
-fn initiator(testbed: &Testbed, dice: &mut Dice) -> anyhow::Result<Initiator> {
-    let who = credentials(testbed, "stranger-0", dice.bytes())?;
-    Ok(Initiator::new(who.identity, who.minion, who.expectation, &SystemEntropy))
+/// Returns the minion's side of a handshake, with a new random key.
+fn initiator(testbed: &Testbed, rng: &mut Dice) -> anyhow::Result<Initiator> {
+    let stranger = credentials(testbed, "stranger-0", rng.bytes())?;
+    Ok(Initiator::new(stranger.identity, stranger.minion, stranger.expectation, &SystemEntropy))
 }
 
-/// Waits until the master has had enough.
+/// Discards incoming messages until the master closes the link or the time limit passes.
 async fn ending(link: &mut Link) -> Outcome {
-    let listening = async { while link.receiver.recv().await.is_ok() {} };
-    match tokio::time::timeout(2 * PATIENCE, listening).await {
+    let drain = async { while link.receiver.recv().await.is_ok() {} };
+    match tokio::time::timeout(2 * PATIENCE, drain).await {
         Ok(()) => Outcome::Cut,
         Err(_) => Outcome::Kept,
     }

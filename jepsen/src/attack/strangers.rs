@@ -1,4 +1,5 @@
-//! Strangers at the ZeroMQ ports: bytes without any secret.
+//! Attacks on a master's ZeroMQ ports by strangers, which are peers without any credentials. The
+//! attacks write raw bytes of ZMTP, ZeroMQ's wire protocol.
 
 use super::testbed::{Dice, Outcome, Target, Testbed, strike, trickle, until_cut};
 use saltern_wire::cast;
@@ -6,10 +7,10 @@ use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::io::AsyncWriteExt;
 
-/// Connections that one flood opens.
+/// The number of connections that one flood attack opens.
 const FLOOD: usize = 50;
 
-/// A greeting of ZMTP 3.0 with the NULL mechanism.
+/// Returns a ZMTP 3.0 greeting that selects the NULL security mechanism.
 pub fn greeting() -> Vec<u8> {
     let mut bytes = vec![0; 64];
     (bytes[0], bytes[9], bytes[10]) = (0xff, 0x7f, 3);
@@ -17,7 +18,8 @@ pub fn greeting() -> Vec<u8> {
     bytes
 }
 
-/// Greeting and READY of a socket of this type.
+/// Returns a complete ZMTP handshake (the greeting and the READY command) for the given socket type
+/// and peer identity.
 pub fn hello(socket: &str, identity: &[u8]) -> Vec<u8> {
     let mut body = b"\x05READY".to_vec();
     for (name, value) in [("Socket-Type", socket.as_bytes()), ("Identity", identity)] {
@@ -33,7 +35,7 @@ pub fn hello(socket: &str, identity: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// A frame.
+/// Returns a ZMTP frame with the given `flags` and `body`, in the long form with a 64-bit length.
 pub fn frame(flags: u8, body: &[u8]) -> Vec<u8> {
     let mut bytes = vec![flags | 2];
     bytes.extend_from_slice(&(body.len() as u64).to_be_bytes());
@@ -41,46 +43,47 @@ pub fn frame(flags: u8, body: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// What a stranger does.
+/// A kind of attack on a master's ZeroMQ ports by a peer without credentials.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Stranger {
-    /// The 73 bytes that made the library abort: a frame of up to 2^62 bytes.
+    /// A greeting and a frame header that announces up to 2^62 bytes. These 73 bytes once made the
+    /// ZeroMQ library abort.
     HugeFrame,
-    /// Rubbish instead of a greeting.
+    /// Random bytes instead of a greeting.
     RubbishBefore,
-    /// Rubbish after it.
+    /// Random bytes after a valid greeting.
     RubbishAfter,
-    /// Nothing.
+    /// A connection that sends nothing.
     Silent,
-    /// A greeting, one byte at a time.
+    /// A greeting that is sent one byte at a time.
     Trickle,
     /// A greeting and nothing more.
     GreetOnly,
-    /// A whole ZMTP handshake and nothing more.
+    /// A complete ZMTP handshake and nothing more.
     HalfOpen,
-    /// Many connections, dropped at once.
+    /// Many connections that are dropped immediately.
     Flood,
-    /// Many connections, reset in the middle of a greeting.
+    /// Many connections that are reset in the middle of the greeting.
     Resets,
-    /// Subscriptions to everything without a capability.
+    /// A subscription to all messages of the fan-out, without a capability (access token).
     NoCapability,
-    /// A capability that no master gave.
+    /// A subscription with a capability (access token) that no master issued.
     WrongCapability,
-    /// Thousands of subscriptions.
+    /// Thousands of subscriptions on one connection.
     Subscriptions,
     /// One message of many frames.
     Multipart,
-    /// A peer identity of its own choice.
+    /// A handshake in which the peer chooses its own ZeroMQ identity.
     Named,
-    /// Heartbeats without end.
+    /// A flood of ZMTP heartbeats.
     Pings,
-    /// Unknown commands.
+    /// A flood of unknown ZMTP commands.
     Commands,
-    /// The largest frames that sessions have, before anything is proved.
+    /// A frame of the largest size that sessions allow, sent before authentication.
     LargeUnproven,
 }
 
-/// All of them, with a name for the report.
+/// All attacks on the ZeroMQ ports without credentials, each with its name in the report.
 pub const STRANGERS: [(Stranger, &str); 17] = [
     (Stranger::HugeFrame, "73-byte frame"),
     (Stranger::RubbishBefore, "rubbish for a greeting"),
@@ -101,92 +104,94 @@ pub const STRANGERS: [(Stranger, &str); 17] = [
     (Stranger::LargeUnproven, "large frames unproven"),
 ];
 
-/// Strikes once.
-pub async fn attack(stranger: Stranger, testbed: &Testbed, dice: &mut Dice) -> Outcome {
-    let target = dice.one(&testbed.targets);
-    let (to, socket) = dice.one(&[(target.session, "DEALER"), (target.fanout, "SUB")]);
-    match stranger {
+/// Performs one attack of the given kind on a random master and returns its outcome. Attacks that
+/// suit both ZeroMQ ports pick one at random.
+pub async fn attack(kind: Stranger, testbed: &Testbed, rng: &mut Dice) -> Outcome {
+    let target = rng.one(&testbed.targets);
+    let (address, socket_type) = rng.one(&[(target.session, "DEALER"), (target.fanout, "SUB")]);
+    match kind {
         Stranger::HugeFrame => {
-            let len = 1_u64 << dice.one(&[35, 40, 62]);
+            let len = 1_u64 << rng.one(&[35, 40, 62]);
             let bytes = [greeting(), vec![2], len.to_be_bytes().to_vec()].concat();
-            strike(testbed, dice.connect(to).await, &bytes).await
+            strike(testbed, rng.connect(address).await, &bytes).await
         }
         Stranger::RubbishBefore => {
-            let len = dice.number(64..5000);
-            strike(testbed, dice.connect(to).await, &dice.rubbish(len)).await
+            let len = rng.number(64..5000);
+            strike(testbed, rng.connect(address).await, &rng.rubbish(len)).await
         }
         Stranger::RubbishAfter => {
-            let len = dice.number(10..5000);
-            let bytes = [greeting(), dice.rubbish(len)].concat();
-            strike(testbed, dice.connect(to).await, &bytes).await
+            let len = rng.number(10..5000);
+            let bytes = [greeting(), rng.rubbish(len)].concat();
+            strike(testbed, rng.connect(address).await, &bytes).await
         }
-        Stranger::Silent => strike(testbed, dice.connect(to).await, &[]).await,
+        Stranger::Silent => strike(testbed, rng.connect(address).await, &[]).await,
         Stranger::Trickle => {
-            trickle(testbed, dice.connect(to).await, &greeting(), Duration::from_millis(300)).await
+            trickle(testbed, rng.connect(address).await, &greeting(), Duration::from_millis(300))
+                .await
         }
-        Stranger::GreetOnly => strike(testbed, dice.connect(to).await, &greeting()).await,
-        Stranger::HalfOpen => strike(testbed, dice.connect(to).await, &hello(socket, b"")).await,
-        Stranger::Flood => flood(to, dice, false).await,
-        Stranger::Resets => flood(to, dice, true).await,
+        Stranger::GreetOnly => strike(testbed, rng.connect(address).await, &greeting()).await,
+        Stranger::HalfOpen => {
+            strike(testbed, rng.connect(address).await, &hello(socket_type, b"")).await
+        }
+        Stranger::Flood => flood(address, rng, false).await,
+        Stranger::Resets => flood(address, rng, true).await,
         Stranger::NoCapability | Stranger::WrongCapability | Stranger::Subscriptions => {
-            subscribe(stranger, testbed, target, dice).await
+            subscribe(kind, testbed, target, rng).await
         }
         Stranger::Multipart => {
             let mut bytes = hello("DEALER", b"");
             for _ in 0..200 {
                 bytes.extend_from_slice(&frame(1, &[7; 4000]));
             }
-            strike(testbed, dice.connect(target.session).await, &bytes).await
+            strike(testbed, rng.connect(target.session).await, &bytes).await
         }
         Stranger::Named => {
-            strike(testbed, dice.connect(to).await, &hello(socket, &dice.bytes::<9>())).await
+            strike(testbed, rng.connect(address).await, &hello(socket_type, &rng.bytes::<9>()))
+                .await
         }
         Stranger::Pings => {
             let bytes =
                 [hello("DEALER", b""), b"\x04\x0b\x04PING\x00\x64abcd".repeat(5000)].concat();
-            strike(testbed, dice.connect(target.session).await, &bytes).await
+            strike(testbed, rng.connect(target.session).await, &bytes).await
         }
         Stranger::Commands => {
-            let bytes = [hello(socket, b""), b"\x04\x06\x05HELLO".repeat(1000)].concat();
-            strike(testbed, dice.connect(to).await, &bytes).await
+            let bytes = [hello(socket_type, b""), b"\x04\x06\x05HELLO".repeat(1000)].concat();
+            strike(testbed, rng.connect(address).await, &bytes).await
         }
         Stranger::LargeUnproven => {
             let bytes = [hello("DEALER", b""), frame(0, &[7; 65_535])].concat();
-            strike(testbed, dice.connect(target.session).await, &bytes).await
+            strike(testbed, rng.connect(target.session).await, &bytes).await
         }
     }
 }
 
-async fn subscribe(
-    stranger: Stranger,
-    testbed: &Testbed,
-    target: Target,
-    dice: &mut Dice,
-) -> Outcome {
+/// Sends the hostile subscriptions of the given kind to the fan-out port, and waits for the master
+/// to close the connection.
+async fn subscribe(kind: Stranger, testbed: &Testbed, target: Target, rng: &mut Dice) -> Outcome {
     let mut bytes = hello("SUB", b"");
-    match stranger {
-        Stranger::WrongCapability => {
-            bytes.extend_from_slice(&frame(0, &[&[1], &dice.bytes::<16>()[..]].concat()))
+    if kind == Stranger::WrongCapability {
+        bytes.extend_from_slice(&frame(0, &[&[1], &rng.bytes::<16>()[..]].concat()));
+    } else if kind == Stranger::Subscriptions {
+        for number in 0..5000_u32 {
+            bytes.extend_from_slice(&frame(0, &[&[1], &number.to_be_bytes()[..]].concat()));
         }
-        Stranger::Subscriptions => {
-            for number in 0..5000_u32 {
-                bytes.extend_from_slice(&frame(0, &[&[1], &number.to_be_bytes()[..]].concat()));
-            }
-        }
-        _ => bytes.extend_from_slice(&frame(0, &[1])),
+    } else {
+        bytes.extend_from_slice(&frame(0, &[1]));
     }
-    strike(testbed, dice.connect(target.fanout).await, &bytes).await
+
+    strike(testbed, rng.connect(target.fanout).await, &bytes).await
 }
 
-/// Opens many connections and lets go of them at once.
-async fn flood(to: SocketAddr, dice: &mut Dice, reset: bool) -> Outcome {
+/// Opens many connections and then drops them all. With `reset`, each connection sends part of a
+/// greeting and ends with a TCP reset.
+async fn flood(to: SocketAddr, rng: &mut Dice, reset: bool) -> Outcome {
     let mut streams = Vec::new();
     for _ in 0..FLOOD {
-        let Some(mut stream) = dice.connect(to).await else { return Outcome::Unreached };
+        let Some(mut stream) = rng.connect(to).await else { return Outcome::Unreached };
         if reset {
-            let begun = dice.number(1..64);
-            // Whether the master still listens makes no difference.
-            let _ = stream.write_all(&greeting()[..begun]).await;
+            let prefix_len = rng.number(1..64);
+            // It does not matter whether the master has already closed the connection.
+            let _ = stream.write_all(&greeting()[..prefix_len]).await;
             let _ = stream.set_zero_linger();
         }
         streams.push(stream);
@@ -194,15 +199,16 @@ async fn flood(to: SocketAddr, dice: &mut Dice, reset: bool) -> Outcome {
     Outcome::Done
 }
 
-/// Writes `bytes` and waits for the cut, on a stream that reads next to nothing.
+/// Connects with a tiny receive buffer, writes `bytes`, and reads nothing for the duration `hold`.
+/// Then waits for the master to close the connection.
 pub async fn deaf(
     testbed: &Testbed,
     to: SocketAddr,
     bytes: &[u8],
-    dice: &mut Dice,
+    rng: &mut Dice,
     hold: Duration,
 ) -> Outcome {
-    let Some(mut stream) = dice.connect_deaf(to).await else { return Outcome::Unreached };
+    let Some(mut stream) = rng.connect_deaf(to).await else { return Outcome::Unreached };
     if stream.write_all(bytes).await.is_err() {
         return Outcome::Cut;
     }
@@ -210,6 +216,7 @@ pub async fn deaf(
         return Outcome::Over;
     }
 
-    // It has been cut by now, or what waits for it is bounded; either shows in the master's memory.
+    // By now the master has either closed the connection or bounded its queue for it. If it did
+    // neither, its memory use shows that.
     until_cut(testbed, stream).await
 }

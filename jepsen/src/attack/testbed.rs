@@ -1,5 +1,5 @@
-//! What every attack needs: its targets, source addresses, random numbers, and a record of its
-//! strikes.
+//! The tools that all attacks share: the masters' addresses, random source addresses and payloads,
+//! and counters for the outcomes. One attempt of an attack is called a strike.
 
 use parking_lot::Mutex;
 use rand::{RngExt, SeedableRng};
@@ -13,72 +13,73 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpSocket, TcpStream};
 use tokio_util::sync::CancellationToken;
 
-/// How long the master has to cut a connection that does nothing it may: its handshake, and the
-/// first message after it, have five seconds each; what a busy machine takes comes on top.
+/// The time within which a master must close a connection that sends nothing valid. The handshake
+/// and the first message may take five seconds each. The rest is margin for a busy machine.
 const CUT_WITHIN: Duration = Duration::from_secs(20);
 
-/// One master's ports.
+/// The addresses of one master's four ports.
 #[derive(Debug, Clone, Copy)]
 pub struct Target {
-    /// The fan-out.
+    /// The address of the ZeroMQ PUB socket that publishes to all minions.
     pub fanout: SocketAddr,
-    /// Sessions.
+    /// The address for minions' sessions.
     pub session: SocketAddr,
-    /// Other masters.
+    /// The address for connections from other masters.
     pub mesh: SocketAddr,
-    /// Operators.
+    /// The address of the HTTP API for operators.
     pub api: SocketAddr,
 }
 
-/// What came of one strike.
+/// The outcome of one attempt of an attack.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Outcome {
-    /// It did what it does, and ended by itself.
+    /// The attacker finished without needing the master to close the connection.
     Done,
-    /// The master ended it.
+    /// The master closed the connection.
     Cut,
-    /// The master did not end it in time.
+    /// The master did not close the connection in time, which is a violation.
     Kept,
-    /// It did not get through to the master.
+    /// The attacker could not reach the master.
     Unreached,
-    /// The run was over before it was.
+    /// The run ended before the attempt did.
     Over,
 }
 
-/// Strikes of one kind.
+/// The number of attempts of one kind of attack, by outcome.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Strikes {
-    /// Those that ended by themselves.
+    /// The number of attempts that the attacker finished by itself.
     pub done: u64,
-    /// Those that the master ended.
+    /// The number of attempts whose connection the master closed.
     pub cut: u64,
-    /// Those that the master should have ended and did not.
+    /// The number of attempts whose connection the master should have closed but left open.
     pub kept: u64,
-    /// Those that did not get through.
+    /// The number of attempts that did not reach the master.
     pub unreached: u64,
 }
 
-/// The testbed of one run.
+/// The state that all attacking tasks of one run share.
 pub struct Testbed {
-    /// The masters.
+    /// The addresses of the masters under attack.
     pub targets: Vec<Target>,
-    /// What minions pin.
+    /// The fingerprint of the cluster's CA, which minions pin.
     pub ca: Fingerprint,
-    /// Cancelled when the run is over.
+    /// The token that is cancelled when the run is over.
     pub over: CancellationToken,
+    /// The outcomes so far, counted by the name of the attack.
     strikes: Mutex<BTreeMap<&'static str, Strikes>>,
 }
 
 impl Testbed {
-    /// The masters of `fleet`.
+    /// Creates a testbed for attacking the masters of `fleet`, whose CA has the fingerprint `ca`.
     pub fn new(fleet: &Fleet, ca: Fingerprint) -> Self {
         let ports = fleet.ports();
         let targets = fleet.masters.iter().map(|master| {
-            let at = |port| SocketAddr::from((master.address, port));
-            let fanout = at(ports.publish);
-            let session = at(ports.session);
-            let mesh = at(ports.mesh);
-            let api = at(ports.api);
+            let address = |port| SocketAddr::from((master.address, port));
+            let fanout = address(ports.publish);
+            let session = address(ports.session);
+            let mesh = address(ports.mesh);
+            let api = address(ports.api);
             Target { fanout, session, mesh, api }
         });
 
@@ -90,7 +91,7 @@ impl Testbed {
         }
     }
 
-    /// Writes down what came of a strike.
+    /// Counts the outcome of one attempt of the attack `name`.
     pub fn note(&self, name: &'static str, outcome: Outcome) {
         let mut strikes = self.strikes.lock();
         let strikes = strikes.entry(name).or_default();
@@ -103,12 +104,12 @@ impl Testbed {
         }
     }
 
-    /// Everything that was written down.
+    /// Returns the outcomes recorded so far, counted by the name of the attack.
     pub fn strikes(&self) -> BTreeMap<&'static str, Strikes> {
         self.strikes.lock().clone()
     }
 
-    /// Waits, or less if the run ends.
+    /// Sleeps for `pause` and returns true. Returns false as soon as the run is over.
     pub async fn pause(&self, pause: Duration) -> bool {
         tokio::select! {
             () = tokio::time::sleep(pause) => true,
@@ -117,49 +118,55 @@ impl Testbed {
     }
 }
 
-/// An attacker's chance. The same seed gives the same strikes, not the same order among attackers.
+/// The random number generator of one attacking task. The same seed gives each task the same
+/// attempts, but does not fix the order between tasks.
 pub struct Dice(ChaCha8Rng);
 
 impl Dice {
-    /// For one attacker.
+    /// Creates the generator for the task with the number `attacker`. Each number has an
+    /// independent stream.
     pub fn new(seed: u64, attacker: u64) -> Self {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
         rng.set_stream(attacker);
         Self(rng)
     }
 
-    /// One of `things`, of which there is at least one.
-    pub fn one<T: Copy>(&mut self, things: &[T]) -> T {
-        things[self.0.random_range(0..things.len())]
+    /// Returns a random element of `choices`. Panics if `choices` is empty.
+    pub fn one<T: Copy>(&mut self, choices: &[T]) -> T {
+        choices[self.0.random_range(0..choices.len())]
     }
 
-    /// A number from `range`.
+    /// Returns a random number in `range`.
     pub fn number(&mut self, range: std::ops::Range<usize>) -> usize {
         self.0.random_range(range)
     }
 
-    /// Random bytes.
+    /// Returns an array of `N` random bytes.
     pub fn bytes<const N: usize>(&mut self) -> [u8; N] {
         self.0.random()
     }
 
-    /// Random bytes.
+    /// Returns a vector of `len` random bytes.
     pub fn rubbish(&mut self, len: usize) -> Vec<u8> {
         (0..len).map(|_| self.0.random()).collect()
     }
 
-    /// Connects from one of some ten thousand addresses of this machine.
+    /// Connects to `to` from one of about ten thousand loopback addresses, chosen at random.
+    /// Returns `None` if the connection fails.
     pub async fn connect(&mut self, to: SocketAddr) -> Option<TcpStream> {
         let from = Ipv4Addr::new(127, 200, self.0.random_range(0..40), self.0.random_range(1..255));
         connect_from(from, to, None).await
     }
 
-    /// Connects with a receive buffer as small as the system allows.
+    /// Connects to `to` with the smallest receive buffer that the system allows. Returns `None` if
+    /// the connection fails.
     pub async fn connect_deaf(&mut self, to: SocketAddr) -> Option<TcpStream> {
         connect_from(Ipv4Addr::new(127, 201, 0, 1), to, Some(1)).await
     }
 }
 
+/// Connects from the local address `from`, optionally with a receive buffer of `receive_bytes`.
+/// Returns `None` on any error, or after five seconds.
 async fn connect_from(
     from: Ipv4Addr,
     to: SocketAddr,
@@ -173,26 +180,29 @@ async fn connect_from(
     tokio::time::timeout(Duration::from_secs(5), socket.connect(to)).await.ok()?.ok()
 }
 
-/// Writes `bytes` and waits until the master has had enough.
+/// Writes `bytes` to a master and waits for the master to close the connection. A `stream` of
+/// `None` means that connecting failed, and gives `Unreached`.
 pub async fn strike(testbed: &Testbed, stream: Option<TcpStream>, bytes: &[u8]) -> Outcome {
     let Some(mut stream) = stream else { return Outcome::Unreached };
-    // The master may have ended it before the last byte.
+    // The master may close the connection before the last byte is written.
     let _ = tokio::time::timeout(CUT_WITHIN, stream.write_all(bytes)).await;
     until_cut(testbed, stream).await
 }
 
-/// Reads until the master has had enough.
+/// Reads and discards data until the master closes the connection, the time limit passes, or the
+/// run is over. The outcome tells which happened.
 pub async fn until_cut(testbed: &Testbed, mut stream: TcpStream) -> Outcome {
-    let mut heard = [0; 4096];
-    let listening = async { while let Ok(1..) = stream.read(&mut heard).await {} };
+    let mut buffer = [0; 4096];
+    let drain = async { while let Ok(1..) = stream.read(&mut buffer).await {} };
     tokio::select! {
-        () = listening => Outcome::Cut,
+        () = drain => Outcome::Cut,
         () = tokio::time::sleep(CUT_WITHIN) => Outcome::Kept,
         () = testbed.over.cancelled() => Outcome::Over,
     }
 }
 
-/// Writes one byte after the other until the master has had enough.
+/// Writes `bytes` one at a time, with `pause` between them, until the master closes the connection.
+/// Returns `LeftOpen` if the master accepted all the bytes, and `Unreached` if `stream` is `None`.
 pub async fn trickle(
     testbed: &Testbed,
     stream: Option<TcpStream>,
@@ -200,11 +210,11 @@ pub async fn trickle(
     pause: Duration,
 ) -> Outcome {
     let Some(mut stream) = stream else { return Outcome::Unreached };
-    let drops = async {
+    let send_slowly = async {
         for byte in bytes {
-            let mut heard = [0; 512];
+            let mut buffer = [0; 512];
             if stream.write_all(&[*byte]).await.is_err()
-                || matches!(stream.try_read(&mut heard), Ok(0))
+                || matches!(stream.try_read(&mut buffer), Ok(0))
             {
                 return Outcome::Cut;
             }
@@ -214,7 +224,7 @@ pub async fn trickle(
     };
 
     tokio::select! {
-        outcome = drops => outcome,
+        outcome = send_slowly => outcome,
         () = testbed.over.cancelled() => Outcome::Over,
     }
 }

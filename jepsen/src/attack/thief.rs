@@ -1,10 +1,12 @@
-//! A thief with the whole disk of one master: a program of its own that says to minions whatever
-//! such a disk lets it say.
+//! An impostor that has stolen the whole disk of one master and uses it to send commands to
+//! minions.
 //!
-//! It has that master's key and certificate, a master list that the CA has signed and that names
-//! it, and one share of the CA's key. It listens where the master did. Each minion that comes is
-//! told that it is accepted and is to run a command, and, every other time, that a majority says
-//! so: signed with the share, which is all there is to sign with.
+//! The thief has that master's key and certificate, a CA-signed master list that names the master,
+//! and one share of the CA's key. It listens on the master's address. It tells each minion that
+//! connects that its key is accepted, and offers it a job that runs a command.
+//!
+//! On every second connection of a minion, the thief also claims that a majority confirms its
+//! master list. It can only sign that claim with the single stolen share.
 
 use parking_lot::Mutex;
 use saltern_consensus::pki::Credentials;
@@ -29,44 +31,50 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinHandle;
 
-/// How long a minion may take for its handshake.
+/// The maximum time that a minion may take for its handshake.
 const HANDSHAKE_WITHIN: Duration = Duration::from_secs(10);
 
-/// Numbers that a minion may have: the thief's jobs are for all of them.
+/// The number of minion ordinals that the thief's job targets. It covers any ordinal that a test
+/// minion may have.
 const ORDINALS: u32 = 1_000;
 
-/// Listens until it is dropped.
+/// A fake master that serves minions with credentials stolen from a real master's disk. It listens
+/// until it is dropped.
 pub struct Thief {
     loot: Arc<Loot>,
     task: JoinHandle<()>,
 }
 
+/// The stolen credentials, and the state that all sessions of the thief share.
 struct Loot {
     credentials: Credentials,
     master_list: MasterList,
+    /// The shell command that the thief wants minions to run.
     command: String,
-    /// How often each minion came.
+    /// The number of sessions that each minion has opened.
     visits: Mutex<BTreeMap<MinionId, u64>>,
 }
 
 impl Thief {
-    /// Comes up at `address` with the data directory `stolen`, and has every minion that obeys it
-    /// run `command`.
+    /// Starts a fake master at `address` with the credentials in the data directory `stolen`. Any
+    /// minion that obeys it runs `command`.
+    ///
+    /// Fails if the credentials cannot be loaded or verified, or if the address cannot be bound.
     pub async fn come_up(stolen: &Path, address: Address, command: String) -> anyhow::Result<Self> {
         let credentials = Credentials::load(&SystemDisk, stolen)?;
         let master_list = credentials.master_list.verify(&credentials.ca)?.into_inner();
         let mut listener = ZmqTransport::new(ConnectionLimits::default())?.listen(&address).await?;
-        let loot = Arc::new(Loot { credentials, master_list, command, visits: Mutex::default() });
-        let serving = Arc::clone(&loot);
+        let state = Arc::new(Loot { credentials, master_list, command, visits: Mutex::default() });
+        let serving = Arc::clone(&state);
         let task = tokio::spawn(async move {
             while let Ok(link) = listener.accept().await {
                 tokio::spawn(Arc::clone(&serving).receive(link));
             }
         });
-        Ok(Self { loot, task })
+        Ok(Self { loot: state, task })
     }
 
-    /// How often each minion has opened a session with it.
+    /// Returns the number of sessions that each minion has opened with the thief.
     pub fn visits(&self) -> BTreeMap<MinionId, u64> {
         self.loot.visits.lock().clone()
     }
@@ -79,7 +87,7 @@ impl Drop for Thief {
 }
 
 impl Loot {
-    /// One minion, for as long as it stays.
+    /// Serves one minion's session as if the thief were a master, until the minion disconnects.
     async fn receive(self: Arc<Self>, link: Link) {
         let Credentials { identity, certificate, ca, .. } = &self.credentials;
         let credentials = MasterCredentials {
@@ -98,26 +106,29 @@ impl Loot {
             *count
         };
 
-        let standing = KeyStatus::Accepted { ordinal: Ordinal(1) };
-        let mut words = vec![
+        // Claim that the minion's key is accepted, and offer the job straight away.
+        let key_status = KeyStatus::Accepted { ordinal: Ordinal(1) };
+        let mut outgoing = vec![
             ToMinion::MasterList(self.credentials.master_list.clone()),
-            ToMinion::KeyStatus(standing),
+            ToMinion::KeyStatus(key_status),
             ToMinion::Offer(Offer { job: self.job(), remaining_ms: 600_000 }),
         ];
 
         loop {
-            for word in words.drain(..) {
-                if sender.send(&word).await.is_err() {
+            for message in outgoing.drain(..) {
+                if sender.send(&message).await.is_err() {
                     return;
                 }
             }
 
+            // Always claim to have a quorum. Send a forged proof of freshness only in every second
+            // session, so that minions are tested both with it and with none.
             match receiver.recv().await {
                 Ok(ToMaster::Ping { sequence, .. }) => {
-                    words.push(ToMinion::Pong { sequence, quorum: true })
+                    outgoing.push(ToMinion::Pong { sequence, quorum: true })
                 }
                 Ok(ToMaster::AskNewest { nonce }) if visit.is_multiple_of(2) => {
-                    words.extend(self.forged(nonce))
+                    outgoing.extend(self.forged(nonce))
                 }
                 Ok(_) => {}
                 Err(_) => return,
@@ -125,6 +136,8 @@ impl Loot {
         }
     }
 
+    /// Returns a job for all minions that runs the thief's command, signed with the stolen master
+    /// key.
     fn job(&self) -> Signed<Job> {
         let opened = LogicalTime::from_unix_micros(SystemClock::new().wall_unix_micros());
         let job = Job {
@@ -151,7 +164,8 @@ impl Loot {
         Signed::new(&job, &self.credentials.identity)
     }
 
-    /// That the stolen master list is the newest, signed with the stolen share alone.
+    /// Forges a proof that the stolen master list is the newest, signed only with the stolen share
+    /// of the CA's key. Returns `None` if the disk has no usable share.
     fn forged(&self, nonce: Nonce) -> Option<ToMinion> {
         let (_, share) = self.credentials.shares.newest()?;
         let MasterList { cluster, generation, version, .. } = self.master_list;

@@ -1,10 +1,10 @@
-//! P2, P8: commands that append to several lists at once. All of them and all reads fit one order
-//! that agrees with real time (strict serializability), as Adya's graph of dependencies has it:
-//! searched by the crate `adya`, as Elle would search it.
+//! Checks promises P2 and P8 on commands that append to several lists at once. The appends and the
+//! reads must be strictly serializable, that is, fit one order that agrees with real time. The
+//! `adya` crate checks this by searching Adya's dependency graph for cycles, as Elle does.
 //!
-//! Also checked, without a graph: an acknowledged element is in every list that it was appended to,
-//! at every read that began later and on every master at the end; a refused one is in none; and all
-//! masters hold the same lists.
+//! Three simpler checks need no graph. An acknowledged element must be in every list that it was
+//! appended to, in every later read and on every master at the end. A refused element must be in no
+//! list. All masters must hold the same lists.
 
 use super::{Facts, Violation};
 use adya::history::{Interner, Mop, Op as AdyaOp, OpType, ReadValue, Scalar};
@@ -14,16 +14,17 @@ use saltern_wire::cast;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// How long cycles are searched for in one knot of transactions. They are found in milliseconds; a
-/// search that takes longer is told as unknown.
+/// The time limit for the search for cycles in one strongly connected group of transactions. A
+/// search normally takes milliseconds. One that times out is reported as unknown.
 const SEARCH_MAX: Duration = Duration::from_secs(20);
 
-/// Anomalies that are told of one kind.
+/// The maximum number of anomalies that are reported for each kind.
 const TOLD_MAX: usize = 3;
 
-pub(super) fn check(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
+/// Checks the appends to lists and the reads of them, one round at a time.
+pub(super) fn check(history: &Facts<'_>, violations: &mut BTreeSet<Violation>) {
     let mut rounds: BTreeMap<u64, Vec<&Operation>> = BTreeMap::new();
-    for operation in facts.operations {
+    for operation in history.operations {
         if let Op::Append { round, .. }
         | Op::ReadLists { round, .. }
         | Op::FinalLists { round, .. } = &operation.op
@@ -33,45 +34,47 @@ pub(super) fn check(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
     }
 
     for (round, operations) in rounds {
-        check_last(round, &operations, found);
-        check_reads(round, &operations, found);
-        check_order(round, &operations, found);
+        check_last(round, &operations, violations);
+        check_reads(round, &operations, violations);
+        check_order(round, &operations, violations);
     }
 }
 
-/// What every master holds at the end.
-fn check_last(round: u64, operations: &[&Operation], found: &mut BTreeSet<Violation>) {
-    let mut held: BTreeMap<&str, &BTreeMap<String, Vec<u64>>> = BTreeMap::new();
+/// Checks the lists of `round` that the masters hold at the end of the run. Each append must be in
+/// all of its lists or in none, as its outcome requires, and all masters must agree.
+fn check_last(round: u64, operations: &[&Operation], violations: &mut BTreeSet<Violation>) {
+    let mut final_lists: BTreeMap<&str, &BTreeMap<String, Vec<u64>>> = BTreeMap::new();
     for operation in operations {
         if let Op::FinalLists { lists, .. } = &operation.op {
-            held.insert(&operation.process, lists);
+            final_lists.insert(&operation.process, lists);
         }
     }
 
+    // Compare each append with the lists that contain its element on each master.
     for operation in operations {
         let Op::Append { element, lists, .. } = &operation.op else { continue };
-        for (master, all) in &held {
-            let shown = all
+        for (master, master_lists) in &final_lists {
+            let containing = master_lists
                 .iter()
                 .filter(|(_, elements)| elements.contains(element))
                 .map(|(list, _)| list.clone());
 
-            let shown: BTreeSet<String> = shown.collect();
+            let containing: BTreeSet<String> = containing.collect();
             let at = || format!("{master}, at the end");
-            if operation.ok && shown != *lists {
+            if operation.ok && containing != *lists {
                 let what = format!(
                     "the element {element} of round {round}, appended to {lists:?} and held in \
-                     {shown:?},"
+                     {containing:?},"
                 );
-                found.insert(Violation::Lost { what, at: at() });
-            } else if operation.is_refused() && !shown.is_empty() {
-                found.insert(Violation::RefusedRan {
+                violations.insert(Violation::Lost { what, at: at() });
+            } else if operation.is_refused() && !containing.is_empty() {
+                violations.insert(Violation::RefusedRan {
                     token: format!("element {element} of round {round}"),
                     at: at(),
                 });
-            } else if !shown.is_empty() && shown != *lists {
-                let cause = format!("the element {element} is in {shown:?} of {lists:?}");
-                found.insert(Violation::Lists {
+            } else if !containing.is_empty() && containing != *lists {
+                let cause = format!("the element {element} is in {containing:?} of {lists:?}");
+                violations.insert(Violation::Lists {
                     round,
                     anomaly: "torn".into(),
                     cause: format!("{cause} at {}", at()),
@@ -80,35 +83,37 @@ fn check_last(round: u64, operations: &[&Operation], found: &mut BTreeSet<Violat
         }
     }
 
-    super::agree(&format!("the lists of round {round}"), &held, found);
+    super::agree(&format!("the lists of round {round}"), &final_lists, violations);
 }
 
-/// A read shows every element that was acknowledged before it began, or at the revision that it
-/// names or an earlier one.
-fn check_reads(round: u64, operations: &[&Operation], found: &mut BTreeSet<Violation>) {
+/// Checks that each read contains every element that was acknowledged before the read began, or at
+/// a revision up to the read's own.
+fn check_reads(round: u64, operations: &[&Operation], violations: &mut BTreeSet<Violation>) {
     for read in operations.iter().filter(|operation| operation.ok) {
         let Op::ReadLists { lists: shown, .. } = &read.op else { continue };
         for append in operations.iter().filter(|operation| operation.ok) {
             let Op::Append { element, lists, .. } = &append.op else { continue };
-            let over = append.ended().is_some_and(|end| end < read.begun_ns)
+            let must_be_visible = append.ended().is_some_and(|end| end < read.begun_ns)
                 || (1..=read.revision).contains(&append.revision);
             let is_missing = |list: &&String| {
                 !shown.get(*list).is_some_and(|elements| elements.contains(element))
             };
-            if over && let Some(list) = lists.iter().find(is_missing) {
+            if must_be_visible && let Some(list) = lists.iter().find(is_missing) {
                 let what = format!("the element {element} of the list {list} of round {round}");
-                found.insert(Violation::Lost { what, at: super::place(read) });
+                violations.insert(Violation::Lost { what, at: super::place(read) });
             }
         }
     }
 }
 
-fn check_order(round: u64, operations: &[&Operation], found: &mut BTreeSet<Violation>) {
-    let reads = operations
+/// Checks with `adya` that the operations of `round` are strictly serializable. Skips a round that
+/// lacks appends or successful reads.
+fn check_order(round: u64, operations: &[&Operation], violations: &mut BTreeSet<Violation>) {
+    let has_reads = operations
         .iter()
         .any(|operation| operation.ok && !matches!(operation.op, Op::Append { .. }));
-    let appends = operations.iter().any(|operation| matches!(operation.op, Op::Append { .. }));
-    if !(reads && appends) {
+    let has_appends = operations.iter().any(|operation| matches!(operation.op, Op::Append { .. }));
+    if !(has_reads && has_appends) {
         return;
     }
 
@@ -116,8 +121,8 @@ fn check_order(round: u64, operations: &[&Operation], found: &mut BTreeSet<Viola
         Opts { models: vec!["strict-serializable".into()], timeout: SEARCH_MAX, ..Opts::default() };
     let report = adya::check(&history_of(operations), Workload::ListAppend, &options);
     for (kind, anomalies) in &report.anomalies {
-        // What is no anomaly under this model is reported as well, and does no harm. A round in
-        // which nothing depends on anything is in order.
+        // Skip the findings that are no anomalies under strict serializability. An empty graph only
+        // means that no transaction depends on another.
         if !report.anomaly_types.contains(kind) || kind == "empty-transaction-graph" {
             continue;
         }
@@ -130,44 +135,51 @@ fn check_order(round: u64, operations: &[&Operation], found: &mut BTreeSet<Viola
                     Violation::Unresolved(format!("the order of round {round}: {cause}"))
                 }
             };
-            found.insert(violation);
+            violations.insert(violation);
         }
     }
 }
 
-/// A begin or an end, in the order of time. Begins come before ends of the same moment: their order
-/// is unknown, so they overlap.
+/// The start or the end of an operation: its time, whether it is the end, and the operation's
+/// index. At equal times starts sort first, so that operations of unknown order overlap.
 type Moment = (u64, bool, usize);
 
-/// The operations as transactions.
+/// Converts the list operations into a history of transactions for `adya`.
 fn history_of(operations: &[&Operation]) -> History {
     let lists = lists_of(operations);
-    let mut moments: Vec<Moment> = Vec::new();
+
+    // Collect the start and the end of each operation. Failed reads carry no information.
+    let mut endpoints: Vec<Moment> = Vec::new();
     for (number, operation) in operations.iter().enumerate() {
         if !operation.ok && !matches!(operation.op, Op::Append { .. }) {
             continue;
         }
-        moments.push((operation.begun_ns, false, number));
+        endpoints.push((operation.begun_ns, false, number));
         // An operation with an unknown outcome may take effect until the end.
-        moments.push((operation.ended().unwrap_or(u64::MAX).max(operation.begun_ns), true, number));
+        endpoints.push((
+            operation.ended().unwrap_or(u64::MAX).max(operation.begun_ns),
+            true,
+            number,
+        ));
     }
 
-    moments.sort_unstable();
+    // Emit an invocation for each start and a completion for each end, in order of time.
+    endpoints.sort_unstable();
     let mut interner = Interner::default();
-    let mut ops = Vec::with_capacity(moments.len());
-    for (index, (at, end, number)) in moments.into_iter().enumerate() {
+    let mut ops = Vec::with_capacity(endpoints.len());
+    for (index, (at, is_end, number)) in endpoints.into_iter().enumerate() {
         let operation = operations[number];
-        let kind = match (end, operation.ok, operation.is_unknown()) {
+        let kind = match (is_end, operation.ok, operation.is_unknown()) {
             (false, ..) => OpType::Invoke,
             (true, true, _) => OpType::Ok,
             (true, false, true) => OpType::Info,
             (true, false, false) => OpType::Fail,
         };
 
-        // Every operation is a process of its own: the order of a client's operations is that of
-        // real time anyway.
+        // Give every operation a process of its own. Real time already orders the operations of one
+        // client.
         let process = i64::try_from(number).ok();
-        let value = steps(operation, &lists, end, &mut interner);
+        let value = steps(operation, &lists, is_end, &mut interner);
         ops.push(AdyaOp {
             index: index as u64,
             kind,
@@ -180,7 +192,7 @@ fn history_of(operations: &[&Operation]) -> History {
     History::from_ops(ops, interner)
 }
 
-/// Every list that any operation named.
+/// Returns the names of all lists that any of the operations mentions.
 fn lists_of<'a>(operations: &[&'a Operation]) -> BTreeSet<&'a str> {
     let mut all: BTreeSet<&str> = BTreeSet::new();
     for operation in operations {
@@ -193,10 +205,12 @@ fn lists_of<'a>(operations: &[&'a Operation]) -> BTreeSet<&'a str> {
     all
 }
 
+/// Returns the micro-operations of the transaction for `operation`: one append per target list, or
+/// one read for each of `all_lists`. Reads include their result only if `is_end` is set.
 fn steps(
     operation: &Operation,
-    all: &BTreeSet<&str>,
-    end: bool,
+    all_lists: &BTreeSet<&str>,
+    is_end: bool,
     interner: &mut Interner,
 ) -> Vec<Mop> {
     let number = |element: u64| Scalar::Int(cast::saturating::<i64>(element));
@@ -208,15 +222,15 @@ fn steps(
         lists.iter().map(&mut append).collect()
     } else if let Op::ReadLists { lists, .. } | Op::FinalLists { lists, .. } = &operation.op {
         let mut read = |list: &&str| {
-            let found = lists
+            let elements = lists
                 .get(*list)
                 .into_iter()
                 .flatten()
                 .map(|element| interner.intern(number(*element)));
-            let value = if end { ReadValue::List(found.collect()) } else { ReadValue::Nil };
+            let value = if is_end { ReadValue::List(elements.collect()) } else { ReadValue::Nil };
             Mop::Read { key: interner.intern(Scalar::Str((*list).to_owned())), value }
         };
-        all.iter().map(&mut read).collect()
+        all_lists.iter().map(&mut read).collect()
     } else {
         Vec::new()
     }

@@ -1,60 +1,70 @@
-//! P7, and the figures beside the promises: how long nothing could be written after a fault, how
-//! long minions had no master, and how long the first write took after every master had lost its
-//! power. No verdict: `report::limits` compares these with the limits.
+//! Measures availability (promise P7): how long writes failed after a fault, how long minions had
+//! no master, and how long the first write took after all masters lost power. This module gives no
+//! verdict. `report::limits` compares the figures with their limits.
 //!
 //! A *write gap* is the longest time without an acknowledged write that begins between a fault and
-//! the next one. It is as fine as the writers are busy: with an acknowledgement every 20 ms, a gap
-//! of 20 ms says that there was none. A *minion gap* runs from the fault to the moment at which a
-//! minion that worked through a struck master, and left it before the next fault, works through one
-//! again. A fault begins with its harm (`t0` of its line), and not with the search for whom to
-//! harm.
+//! the next fault. Its resolution depends on the rate of writes. If a write is acknowledged every
+//! 20 ms, a gap of 20 ms means that there was no outage.
+//!
+//! A *minion gap* is measured for a minion that was attached to a master hit by a fault, and that
+//! lost this master before the next fault. The gap lasts from the fault until the minion is
+//! attached to a master again.
+//!
+//! A fault starts when it takes effect (the `t0` of its operation), not when the nemesis starts to
+//! choose a victim.
 
 use saltern_history::{Op, Operation};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// A gap that begins later than this after a fault is not of it: two elections of the slowest
-/// timing, and a restart.
+/// The time after a fault within which a gap must begin to be attributed to that fault. It covers
+/// two elections with the slowest timing profile, plus a restart.
 const WINDOW: Duration = Duration::from_secs(15);
 
-/// A change of leader is noticed so much later at the most: the watching client asks all masters
+/// The maximum delay until a change of leader is noticed. The monitoring client polls the masters
 /// one after another.
 const NOTICED_WITHIN: Duration = Duration::from_secs(3);
 
 /// The kind of fault that kills only the leader.
 const LEADER_KILLED: &str = "kill the leader";
 
-/// How kinds end that strike all masters at one moment and leave them their disks.
+/// The suffix of the kinds of fault that hit all masters at once and leave their disks intact.
 const OF_ALL: &str = " all";
 
-/// Gaps in milliseconds, as lists, so that those of many runs can be put together.
+/// The outages that faults caused, in milliseconds. They are stored as lists so that many runs can
+/// be merged.
+///
+/// A write gap is a time without an acknowledged write. A minion gap is a time in which a minion
+/// had no master.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Availability {
-    /// Write gaps by kind of fault.
+    /// The longest time without an acknowledged write after each fault, by kind of fault.
     pub write_gaps_ms: BTreeMap<String, Vec<u64>>,
-    /// Write gaps around each change of the leader that a fault forced: its leader was struck.
+    /// The time without an acknowledged write around each change of leader that a fault on the old
+    /// leader forced.
     pub failover_gaps_ms: Vec<u64>,
-    /// Write gaps after only the leader was killed. These are part of
-    /// [`write_gaps_ms`](Self::write_gaps_ms).
+    /// The times without an acknowledged write after only the leader was killed. They are also
+    /// included in [`write_gaps_ms`](Self::write_gaps_ms).
     pub leader_killed_write_gaps_ms: Vec<u64>,
-    /// Minion gaps after exactly one master, leader or not, was killed.
+    /// The times until minions had a master again after exactly one master, leader or not, was
+    /// killed.
     pub master_killed_minion_gaps_ms: Vec<u64>,
-    /// All changes of the leader, also the polite ones.
+    /// The number of changes of leader, including graceful handovers.
     pub leaders: u64,
-    /// Minion gaps by kind of fault.
+    /// The times until minions had a master again after a fault hit theirs, by kind of fault.
     pub minion_gaps_ms: BTreeMap<String, Vec<u64>>,
-    /// Minions that were struck with their master and worked through none until the end, by kind of
-    /// fault.
+    /// The number of minions that lost their master to a fault and never attached to one again, by
+    /// kind of fault.
     pub minions_left: BTreeMap<String, u64>,
-    /// After all masters were killed, or lost their power, at once: from the start of the last
-    /// one's process to the next write.
+    /// The recovery times after all masters were killed or lost power at once, from the start of
+    /// the last master's process to the next acknowledged write.
     pub whole_cluster_ms: Vec<u64>,
 }
 
 impl Availability {
-    /// Puts the gaps of another run to these.
+    /// Merges the measurements of another run into these.
     pub fn add(&mut self, other: &Self) {
         for (kind, gaps) in &other.write_gaps_ms {
             self.write_gaps_ms.entry(kind.clone()).or_default().extend(gaps);
@@ -76,15 +86,16 @@ impl Availability {
     }
 }
 
-/// What kind of fault a strike is: its words up to the first that names a host, which is one with a
-/// digit.
-pub fn kind(strike: &str) -> String {
-    let words = strike.split([':', '=']).next().unwrap_or(strike).split_whitespace();
+/// Returns the kind of a fault, given its description. The kind is the text before the first `:`,
+/// `=` or host name. Any word with a digit counts as a host name.
+pub fn kind(description: &str) -> String {
+    let words = description.split([':', '=']).next().unwrap_or(description).split_whitespace();
     let words: Vec<&str> =
         words.take_while(|word| !word.contains(|c: char| c.is_ascii_digit())).collect();
-    if words.is_empty() { strike.to_owned() } else { words.join(" ") }
+    if words.is_empty() { description.to_owned() } else { words.join(" ") }
 }
 
+/// A fault that took effect, as recorded in the history.
 struct Strike<'a> {
     kind: String,
     at_ns: u64,
@@ -92,36 +103,40 @@ struct Strike<'a> {
 }
 
 impl Strike<'_> {
-    /// Whether one master was killed, and nothing else was done.
+    /// Returns whether this fault killed exactly one master and did nothing else.
     fn killed_one(&self) -> bool {
         self.victims.len() == 1 && self.kind.split(' ').next() == Some("kill")
     }
 }
 
-/// The gaps of a run.
+/// Measures the outages of writes and of minions that the faults in a history caused.
 pub fn measure(operations: &[Operation]) -> Availability {
-    let strikes = strikes_of(operations);
-    let mut acknowledged: Vec<u64> = operations
+    let faults = strikes_of(operations);
+    let mut ack_times: Vec<u64> = operations
         .iter()
         .filter(|operation| operation.ok && operation.op.is_a_write())
         .filter_map(Operation::ended)
         .collect();
-    acknowledged.sort_unstable();
+    ack_times.sort_unstable();
 
+    // Measure the write gap after each fault.
     let mut measured = Availability::default();
-    for (place, strike) in strikes.iter().enumerate() {
-        let next = strikes.get(place + 1).map_or(u64::MAX, |next| next.at_ns);
-        let until = strike.at_ns.saturating_add(nanos(WINDOW));
-        let Some(gap) = longest_gap(&acknowledged, strike.at_ns, until, next) else { continue };
-        measured.write_gaps_ms.entry(strike.kind.clone()).or_default().push(gap);
-        if strike.killed_one() && strike.kind == LEADER_KILLED {
+    for (index, fault) in faults.iter().enumerate() {
+        let next_fault_ns =
+            faults.get(index + 1).map_or(u64::MAX, |next_fault_ns| next_fault_ns.at_ns);
+        let until = fault.at_ns.saturating_add(nanos(WINDOW));
+        let Some(gap) = longest_gap(&ack_times, fault.at_ns, until, next_fault_ns) else {
+            continue;
+        };
+        measured.write_gaps_ms.entry(fault.kind.clone()).or_default().push(gap);
+        if fault.killed_one() && fault.kind == LEADER_KILLED {
             measured.leader_killed_write_gaps_ms.push(gap);
         }
     }
 
-    measure_leaders(operations, &strikes, &acknowledged, &mut measured);
-    measure_minions(operations, &strikes, &mut measured);
-    measure_whole_cluster(operations, &strikes, &acknowledged, &mut measured);
+    measure_leaders(operations, &faults, &ack_times, &mut measured);
+    measure_minions(operations, &faults, &mut measured);
+    measure_whole_cluster(operations, &faults, &ack_times, &mut measured);
     measured
 }
 
@@ -129,72 +144,84 @@ fn nanos(time: Duration) -> u64 {
     saltern_history::nanos(time)
 }
 
+/// Returns the faults that took effect, sorted by time.
 fn strikes_of(operations: &[Operation]) -> Vec<Strike<'_>> {
-    let mut strikes = Vec::new();
+    let mut faults = Vec::new();
     for operation in operations.iter().filter(|operation| operation.ok) {
-        if let Op::Strike { strike, victims, .. } = &operation.op {
-            strikes.push(Strike { kind: kind(strike), at_ns: operation.begun_ns, victims });
+        if let Op::Strike { strike: description, victims, .. } = &operation.op {
+            faults.push(Strike { kind: kind(description), at_ns: operation.begun_ns, victims });
         }
     }
 
-    strikes.sort_by_key(|strike| strike.at_ns);
-    strikes
+    faults.sort_by_key(|fault| fault.at_ns);
+    faults
 }
 
-/// The longest time without an acknowledgement that begins from `since` to `until`, in
-/// milliseconds. Where writes had gone on before the `next` fault, what that one stops is its own.
-/// Nothing if the run ended in it: it is not known how long it would have been.
-fn longest_gap(acknowledged: &[u64], since: u64, until: u64, next: u64) -> Option<u64> {
+/// Returns the longest time without an acknowledged write that begins between `since` and `until`,
+/// in milliseconds. All arguments are in nanoseconds, and `ack_times` is sorted.
+///
+/// If writes resumed before `next_fault_ns`, any outage after that time belongs to the next fault.
+/// Returns `None` if no write was acknowledged after `since`, because the gap's length is then
+/// unknown.
+fn longest_gap(ack_times: &[u64], since: u64, until: u64, next_fault_ns: u64) -> Option<u64> {
     let mut moments = vec![since];
-    for at in &acknowledged[acknowledged.partition_point(|at| *at <= since)..] {
-        moments.push(if moments.len() > 1 { next.min(*at) } else { *at });
-        if *at >= until.min(next) {
+    for at in &ack_times[ack_times.partition_point(|at| *at <= since)..] {
+        moments.push(if moments.len() > 1 { next_fault_ns.min(*at) } else { *at });
+        if *at >= until.min(next_fault_ns) {
             break;
         }
     }
     saltern_lab::measure::longest_gap(&moments).map(|ns| ns / 1_000_000)
 }
 
+/// Counts the changes of leader, and measures the write gap around each change that a fault forced.
 fn measure_leaders(
     operations: &[Operation],
-    strikes: &[Strike<'_>],
-    acknowledged: &[u64],
+    faults: &[Strike<'_>],
+    ack_times: &[u64],
     measured: &mut Availability,
 ) {
-    let mut seen: Vec<(u64, u64, &str)> = Vec::new();
+    // Collect each sighting of a leader as (time, term, name).
+    let mut sightings: Vec<(u64, u64, &str)> = Vec::new();
     for operation in operations {
         if let Op::Leads { master, term } = &operation.op {
-            seen.push((operation.begun_ns, *term, master));
+            sightings.push((operation.begun_ns, *term, master));
         }
     }
 
-    seen.sort_unstable();
-    for pair in seen.windows(2) {
-        let (_, before_term, before) = pair[0];
+    sightings.sort_unstable();
+    for pair in sightings.windows(2) {
+        let (_, old_term, old_leader) = pair[0];
         let (at, term, leader) = pair[1];
-        if before == leader || before_term >= term {
+        if old_leader == leader || old_term >= term {
             continue;
         }
 
         measured.leaders += 1;
+
+        // The change was forced if a recent fault hit the old leader. Take the latest such fault.
         let since = at.saturating_sub(nanos(WINDOW));
-        let struck = |strike: &Strike<'_>| {
-            (since..=at).contains(&strike.at_ns) && strike.victims.contains(before)
+        let hit_old_leader = |fault: &Strike<'_>| {
+            (since..=at).contains(&fault.at_ns) && fault.victims.contains(old_leader)
         };
 
-        let Some(place) = strikes.iter().rposition(struck) else { continue };
-        let next = strikes.get(place + 1).map_or(u64::MAX, |next| next.at_ns);
+        let Some(index) = faults.iter().rposition(hit_old_leader) else { continue };
+        let next_fault_ns =
+            faults.get(index + 1).map_or(u64::MAX, |next_fault_ns| next_fault_ns.at_ns);
         let until = at.saturating_add(nanos(NOTICED_WITHIN));
         measured.failover_gaps_ms.extend(longest_gap(
-            acknowledged,
-            strikes[place].at_ns,
+            ack_times,
+            faults[index].at_ns,
             until,
-            next,
+            next_fault_ns,
         ));
     }
 }
 
-fn measure_minions(operations: &[Operation], strikes: &[Strike<'_>], measured: &mut Availability) {
+/// Measures how long each minion had no master after a fault hit the master that it was attached
+/// to.
+fn measure_minions(operations: &[Operation], faults: &[Strike<'_>], measured: &mut Availability) {
+    // Collect each minion's changes of master as (time, new master).
     let mut changes: BTreeMap<&str, Vec<(u64, Option<&str>)>> = BTreeMap::new();
     for operation in operations {
         if let Op::Works { minion, master } = &operation.op {
@@ -204,39 +231,47 @@ fn measure_minions(operations: &[Operation], strikes: &[Strike<'_>], measured: &
 
     for changes in changes.values_mut() {
         changes.sort_unstable();
-        for (number, strike) in strikes.iter().enumerate() {
-            let next = strikes.get(number + 1).map_or(u64::MAX, |next| next.at_ns);
-            let until = next.min(strike.at_ns.saturating_add(nanos(WINDOW)));
-            let place = changes.partition_point(|(at, _)| *at <= strike.at_ns);
-            let at = place.checked_sub(1).and_then(|last| changes[last].1);
-            if !at.is_some_and(|master| strike.victims.contains(master)) {
+        for (number, fault) in faults.iter().enumerate() {
+            let next_fault_ns =
+                faults.get(number + 1).map_or(u64::MAX, |next_fault_ns| next_fault_ns.at_ns);
+            let until = next_fault_ns.min(fault.at_ns.saturating_add(nanos(WINDOW)));
+
+            // Only consider faults that hit the master to which the minion was attached.
+            let next_change = changes.partition_point(|(at, _)| *at <= fault.at_ns);
+            let attached_to = next_change.checked_sub(1).and_then(|last| changes[last].1);
+            if !attached_to.is_some_and(|master| fault.victims.contains(master)) {
                 continue;
             }
 
-            // A minion that leaves after the next fault leaves because of that one: a clock step
-            // cuts no minion off. One whose first change is to another master had left before, or
-            // moved without a gap.
-            let left =
-                changes.get(place).filter(|(left, master)| master.is_none() && *left < until);
-            let Some((left, _)) = left else { continue };
-            match changes.iter().find(|(at, master)| at >= left && master.is_some()) {
-                Some((back, _)) => {
-                    let gap = (back - strike.at_ns) / 1_000_000;
-                    measured.minion_gaps_ms.entry(strike.kind.clone()).or_default().push(gap);
-                    if strike.killed_one() {
+            // The minion must have lost its master before the next fault. Otherwise that later
+            // fault is the cause, since some faults (such as a clock step) disconnect no minion. If
+            // the minion's next change is straight to another master, it had left earlier or moved
+            // without a gap.
+            let lost_at = changes
+                .get(next_change)
+                .filter(|(lost_at, master)| master.is_none() && *lost_at < until);
+            let Some((lost_at, _)) = lost_at else { continue };
+
+            match changes.iter().find(|(at, master)| at >= lost_at && master.is_some()) {
+                Some((reattached_at, _)) => {
+                    let gap = (reattached_at - fault.at_ns) / 1_000_000;
+                    measured.minion_gaps_ms.entry(fault.kind.clone()).or_default().push(gap);
+                    if fault.killed_one() {
                         measured.master_killed_minion_gaps_ms.push(gap);
                     }
                 }
-                None => *measured.minions_left.entry(strike.kind.clone()).or_default() += 1,
+                None => *measured.minions_left.entry(fault.kind.clone()).or_default() += 1,
             }
         }
     }
 }
 
+/// Measures the recovery from each fault that hit all masters at once. The time runs from the start
+/// of the last master to the next acknowledged write.
 fn measure_whole_cluster(
     operations: &[Operation],
-    strikes: &[Strike<'_>],
-    acknowledged: &[u64],
+    faults: &[Strike<'_>],
+    ack_times: &[u64],
     measured: &mut Availability,
 ) {
     let masters: BTreeSet<&str> = operations
@@ -244,15 +279,16 @@ fn measure_whole_cluster(
         .filter(|operation| matches!(operation.op, Op::FinalKeys { .. }))
         .map(|operation| operation.process.as_str())
         .collect();
-    let whole = |strike: &&Strike<'_>| {
-        let all = masters.iter().all(|master| strike.victims.contains(*master));
-        !masters.is_empty() && all && strike.kind.ends_with(OF_ALL)
+    let hit_all_masters = |fault: &&Strike<'_>| {
+        let all_are_victims = masters.iter().all(|master| fault.victims.contains(*master));
+        !masters.is_empty() && all_are_victims && fault.kind.ends_with(OF_ALL)
     };
 
-    for strike in strikes.iter().filter(whole) {
-        // A restart begins with the start of the process.
+    for fault in faults.iter().filter(hit_all_masters) {
+        // Find each master's first successful restart after the fault. A restart operation begins
+        // when the process is started.
         let mut started: BTreeMap<&str, u64> = BTreeMap::new();
-        for operation in operations.iter().filter(|operation| operation.begun_ns >= strike.at_ns) {
+        for operation in operations.iter().filter(|operation| operation.begun_ns >= fault.at_ns) {
             if let Op::Restart { member, cause: None } = &operation.op
                 && masters.contains(member.as_str())
             {
@@ -260,11 +296,15 @@ fn measure_whole_cluster(
             }
         }
 
-        let Some(last) = started.values().max().filter(|_| started.len() == masters.len()) else {
+        // Only measure once every master is back.
+        if started.len() != masters.len() {
             continue;
-        };
+        }
+        let Some(last_start) = started.values().max() else { continue };
 
-        let first = acknowledged.get(acknowledged.partition_point(|at| at <= last));
-        measured.whole_cluster_ms.extend(first.map(|first| (first - last) / 1_000_000));
+        let next_write = ack_times.partition_point(|at| at <= last_start);
+        if let Some(first_ack) = ack_times.get(next_write) {
+            measured.whole_cluster_ms.push((first_ack - last_start) / 1_000_000);
+        }
     }
 }

@@ -1,23 +1,26 @@
-//! Gaps are measured from the harm to the work after it, each for the fault that made it.
+//! Tests that outages are measured from a fault until work resumes, and are attributed to the fault
+//! that caused them.
 
 use super::availability::{kind, measure};
 use saltern_history::{Op, Operation};
 use saltern_lab::measure::Spread;
 use std::collections::BTreeMap;
 
+/// Returns a successful operation with the given start and end in milliseconds.
 fn at(op: Op, begun_ms: u64, ended_ms: u64) -> Operation {
     let begun_ns = begun_ms * 1_000_000;
     let ended_ns = ended_ms as i64 * 1_000_000;
     Operation { process: "client".into(), op, ok: true, revision: 1, begun_ns, ended_ns }
 }
 
+/// Returns a write that is acknowledged at `at_ms`.
 fn write(at_ms: u64) -> Operation {
     at(Op::SetRegister { register: "a".into(), value: at_ms }, at_ms - 1, at_ms)
 }
 
-fn strike(words: &str, victims: &[&str], at_ms: u64) -> Operation {
+fn strike(description: &str, victims: &[&str], at_ms: u64) -> Operation {
     let victims = victims.iter().map(|name| (*name).to_owned()).collect();
-    at(Op::Strike { strike: words.into(), victims }, at_ms, at_ms)
+    at(Op::Strike { strike: description.into(), victims }, at_ms, at_ms)
 }
 
 #[test]
@@ -33,12 +36,12 @@ fn a_spread_is_of_values_that_occurred() {
 
 #[test]
 fn a_kind_is_the_words_before_the_first_host_name() {
-    for (words, wanted) in [
+    for (description, expected) in [
         ("kill master-1", "kill"),
         ("log.sync.after=abort@1 Running", "log.sync.after"),
         ("kill the leader: m", "kill the leader"),
     ] {
-        assert_eq!(kind(words), wanted);
+        assert_eq!(kind(description), expected);
     }
 }
 
@@ -48,11 +51,15 @@ fn gaps_run_from_a_fault_to_the_work_after_it() {
     let works = |name: Option<&str>, at_ms| {
         at(Op::Works { minion: "m".into(), master: name.map(str::to_owned) }, at_ms, at_ms)
     };
+
+    // The leader is killed at 1,000 ms. Writes resume at 1,600 ms, and the minion finds a new
+    // master at 1,900 ms.
     let mut history = vec![leads("master-1", 1, 0), works(Some("master-1"), 5), works(None, 1_300)];
     history.extend([works(Some("master-2"), 1_900), strike("kill master-1", &["master-1"], 1_000)]);
     history.push(leads("master-2", 2, 1_650));
     history.extend((1..=100).map(|step| write(step * 10)));
     history.extend((160..=300).map(|step| write(step * 10)));
+
     let measured = measure(&history);
     assert_eq!(measured.write_gaps_ms, BTreeMap::from([("kill".to_owned(), vec![600])]));
     assert_eq!((measured.leaders, measured.failover_gaps_ms), (1, vec![600]));
@@ -82,7 +89,7 @@ fn what_a_fault_stops_is_not_of_the_one_before() {
         [("kill a follower".to_owned(), vec![10]), ("kill the leader".to_owned(), vec![700])];
     assert_eq!(measure(&history).write_gaps_ms, BTreeMap::from(gaps));
 
-    // Where nothing was written between two faults, the gap is of both.
+    // If nothing was written between two faults, the gap counts for both.
     history.retain(|operation| !(1_001..2_000).contains(&(operation.begun_ns / 1_000_000)));
     assert_eq!(measure(&history).write_gaps_ms["kill a follower"], [1_700]);
 }
@@ -91,14 +98,14 @@ fn what_a_fault_stops_is_not_of_the_one_before() {
 fn a_leader_that_is_killed_alone_is_told_from_everything_that_ends_it_as_well() {
     let masters = ["m1", "m2", "m3"];
     let leads = |name: &str, term, at_ms| at(Op::Leads { master: name.into(), term }, at_ms, at_ms);
-    let works = |name: Option<&str>, at_ms| {
+    let attached = |name: Option<&str>, at_ms| {
         at(Op::Works { minion: "m".into(), master: name.map(str::to_owned) }, at_ms, at_ms)
     };
 
-    // Registers are written all the time but after each strike, until a master leads again.
-    let led = [1..=1_000_u64, 1_500..=20_000, 28_000..=40_000, 44_000..=60_000];
+    // Writes succeed every 10 ms, except from each fault until a new leader is elected.
+    let spans_with_leader = [1..=1_000_u64, 1_500..=20_000, 28_000..=40_000, 44_000..=60_000];
     let mut history: Vec<Operation> =
-        led.into_iter().flat_map(|span| span.step_by(10).map(write)).collect();
+        spans_with_leader.into_iter().flat_map(|span| span.step_by(10).map(write)).collect();
     history.extend([
         leads("m1", 1, 0),
         leads("m2", 2, 1_500),
@@ -106,17 +113,20 @@ fn a_leader_that_is_killed_alone_is_told_from_everything_that_ends_it_as_well() 
         leads("m2", 4, 44_000),
     ]);
 
-    history.extend([works(Some("m1"), 5), works(None, 1_050), works(Some("m2"), 1_300)]);
+    // The minion loses its master after each fault and attaches to the new leader.
+    history.extend([attached(Some("m1"), 5), attached(None, 1_050), attached(Some("m2"), 1_300)]);
     history.extend([
-        works(None, 20_010),
-        works(Some("m3"), 27_000),
-        works(None, 40_010),
-        works(Some("m2"), 43_000),
+        attached(None, 20_010),
+        attached(Some("m3"), 27_000),
+        attached(None, 40_010),
+        attached(Some("m2"), 43_000),
     ]);
 
+    // All three faults force a failover, but only the first kills the leader alone.
     history.push(strike("kill the leader: m1", &["m1"], 1_000));
     history.push(strike("power loss of all: m1", &masters, 20_000));
     history.push(strike("kill a minority: m3", &["m3", "m1"], 40_000));
+
     let measured = measure(&history);
     assert_eq!(measured.failover_gaps_ms, [500, 8_000, 4_000]);
     assert_eq!(measured.leader_killed_write_gaps_ms, [500]);
@@ -126,13 +136,13 @@ fn a_leader_that_is_killed_alone_is_told_from_everything_that_ends_it_as_well() 
 #[test]
 fn the_first_write_after_every_master_was_started_is_measured() {
     let masters = ["master-1", "master-2", "master-3"];
-    let lost = |words: &str| {
-        // One write was acknowledged while the first masters came back, and one by the last moment
-        // before the harm.
+    let recovery_ms_after = |description: &str| {
+        // One write is acknowledged just before the fault, one while the masters are restarting,
+        // and one after the last master has started (at 1,900 ms).
         let mut history =
-            vec![write(199), strike(words, &masters, 200), write(1_500), write(3_000)];
-        for (place, master) in masters.into_iter().enumerate() {
-            let started = 900 + 500 * place as u64;
+            vec![write(199), strike(description, &masters, 200), write(1_500), write(3_000)];
+        for (index, master) in masters.into_iter().enumerate() {
+            let started = 900 + 500 * index as u64;
             history.push(at(Op::Restart { member: master.into(), cause: None }, started, 5_000));
             let keys = Op::FinalKeys { keys: BTreeMap::new() };
             history.push(Operation { process: master.into(), ..at(keys, 9_000, 9_000) });
@@ -141,13 +151,13 @@ fn the_first_write_after_every_master_was_started_is_measured() {
     };
 
     assert_eq!(
-        lost("power loss of all: them"),
+        recovery_ms_after("power loss of all: them"),
         [1_100],
         "also when the last one answers later than that"
     );
-    assert_eq!(lost("kill all: them"), [1_100]);
+    assert_eq!(recovery_ms_after("kill all: them"), [1_100]);
     assert_eq!(
-        lost("quorum lost: 2 disks are gone"),
+        recovery_ms_after("quorum lost: 2 disks are gone"),
         [] as [u64; 0],
         "one of them carried on alone"
     );

@@ -1,16 +1,17 @@
-//! P17: no batched job ran on more minions at one time than its size allows, according to the
-//! minions' own records.
+//! Checks promise P17: according to the minions' own records, no batched job ran on more minions at
+//! once than its batch size allows.
 
 use super::{Facts, Violation};
 use saltern_history::{Op, overlap};
 use std::collections::BTreeSet;
 
-pub(super) fn check(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
-    for operation in facts.operations {
+/// Adds a violation for each batched job that ran on too many minions at once.
+pub(super) fn check(history: &Facts<'_>, violations: &mut BTreeSet<Violation>) {
+    for operation in history.operations {
         if let Op::BatchRan { token, size, executions } = &operation.op
             && let Err(overlap) = overlap::check(token, *size, executions)
         {
-            found.insert(Violation::Overlap(overlap));
+            violations.insert(Violation::Overlap(overlap));
         }
     }
 }

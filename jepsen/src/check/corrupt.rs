@@ -1,14 +1,16 @@
-//! P9: no master runs on corrupt data. The nemesis that damages a disk checks that its master
-//! notices in time.
+//! Checks promise P9: no master keeps running on corrupt data. The nemesis that damages a disk
+//! watches whether the master notices in time, and records a failure in the history.
 
 use super::{Facts, Violation};
 use saltern_history::Op;
 use std::collections::BTreeSet;
 
-pub(super) fn check(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
-    for operation in facts.operations {
+/// Adds a violation for each recorded case of a master that kept running on corrupt data.
+pub(super) fn check(history: &Facts<'_>, violations: &mut BTreeSet<Violation>) {
+    for operation in history.operations {
         if let Op::RanCorrupt { master, cause } = &operation.op {
-            found.insert(Violation::RanCorrupt { master: master.clone(), cause: cause.clone() });
+            violations
+                .insert(Violation::RanCorrupt { master: master.clone(), cause: cause.clone() });
         }
     }
 }

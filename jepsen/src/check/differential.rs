@@ -1,10 +1,10 @@
-//! The checker is checked: against an independent checker of linearizability (Wing, Gong and Lowe's
-//! search, in `todc-utils`), on thousands of small histories, some of which are what a correct
-//! cluster can show and some of which are spoilt.
+//! Tests our checkers against an independent linearizability checker (Wing, Gong and Lowe's search,
+//! from `todc-utils`) on thousands of small histories.
 //!
-//! A correct history is made by simulation: clients overlap, every operation takes effect at one
-//! moment between its begin and its end, some ends are never heard of. Spoiling changes one thing
-//! in it; whether the result is still possible, both have to say.
+//! Each history is first generated as a correct one. Clients overlap, every operation takes effect
+//! at one instant between its start and its end, and some writes get no response. Half of the
+//! histories are then mutated in one place. Both checkers must agree on whether the result is still
+//! linearizable.
 
 use super::linear::{Action, Call, judge};
 use super::sets::{self, Added, Found};
@@ -16,10 +16,10 @@ use todc_utils::linearizability::WGLChecker;
 use todc_utils::linearizability::history::{Action as Theirs, History};
 use todc_utils::specifications::Specification;
 
-/// Histories of registers, and of sets; half of each are spoilt.
+/// The number of random histories in each test. Half of them are mutated.
 const HISTORIES: u64 = 5_000;
 
-/// A random history of a register.
+/// The sequential specification of a register, for the reference checker.
 struct Register;
 
 impl Specification for Register {
@@ -38,9 +38,11 @@ impl Specification for Register {
     }
 }
 
-/// A set that only grows, by element number.
+/// The sequential specification of a grow-only set of numbered elements, for the reference checker.
 struct Grown;
 
+/// An operation on a grow-only set. A read has one flag per element, which is true if the element
+/// was present.
 #[derive(Debug, Clone)]
 enum OnSet {
     Add(usize),
@@ -66,44 +68,52 @@ impl Specification for Grown {
     }
 }
 
-/// What they say of operations with a begin and perhaps an end. One without an end may have taken
-/// effect at any time, or never: all choices are tried.
+/// Returns whether the reference checker finds `operations` linearizable. Each one is given as
+/// (action, start, end).
+///
+/// An operation without an end may have taken effect at any later time, or never. Every combination
+/// of these two cases is tried.
 fn their_verdict<S: Specification>(operations: &[(S::Operation, u64, Option<u64>)]) -> bool
 where
     S::Operation: Clone,
 {
     let open: Vec<usize> =
         (0..operations.len()).filter(|number| operations[*number].2.is_none()).collect();
+
+    // Each bit of `chosen` decides whether one operation without an end took effect.
     (0..1_u32 << open.len()).any(|chosen| {
-        let mut moments = Vec::new();
+        let mut endpoints = Vec::new();
         for (number, (_, begun, ended)) in operations.iter().enumerate() {
-            let place = open.iter().position(|open| *open == number);
-            if place.is_none_or(|place| chosen >> place & 1 == 1) {
-                moments.push((*begun, false, number));
-                moments.push((ended.unwrap_or(u64::MAX), true, number));
+            let bit = open.iter().position(|open| *open == number);
+            if bit.is_none_or(|bit| chosen >> bit & 1 == 1) {
+                endpoints.push((*begun, false, number));
+                endpoints.push((ended.unwrap_or(u64::MAX), true, number));
             }
         }
 
-        moments.sort_unstable();
-        let actions = moments.into_iter().map(|(_, end, number)| {
+        endpoints.sort_unstable();
+        let actions = endpoints.into_iter().map(|(_, is_end, number)| {
             let operation = operations[number].0.clone();
-            (number, if end { Theirs::Response(operation) } else { Theirs::Call(operation) })
+            (number, if is_end { Theirs::Response(operation) } else { Theirs::Call(operation) })
         });
         let actions: Vec<_> = actions.collect();
         actions.is_empty() || WGLChecker::<S>::is_linearizable(History::from_actions(actions))
     })
 }
 
-/// Begin, effect and end of every operation of some clients; an end may be unheard of, and so may
-/// the effect have failed to come.
+/// The timing of one generated operation.
 struct Span {
     begun: u64,
+    /// The time at which the operation took effect, or `None` if it never did.
     effect: Option<u64>,
+    /// The time of the response, or `None` if the client got none.
     ended: Option<u64>,
+    /// Whether the operation is a write rather than a read.
     writes: bool,
 }
 
-/// The spans of a few clients that do one thing after another. No two moments are the same.
+/// Generates the timings of the operations of one to four sequential clients. All times are
+/// distinct.
 fn spans(rng: &mut ChaCha8Rng) -> Vec<Span> {
     let clients = rng.random_range(1..=4_u64);
     let mut spans = Vec::new();
@@ -113,16 +123,19 @@ fn spans(rng: &mut ChaCha8Rng) -> Vec<Span> {
             let begun = now + rng.random_range(1..8_u64);
             let effect = begun + rng.random_range(1..8_u64);
             let ended = effect + rng.random_range(1..8_u64);
-            let writes = rng.random_bool(0.5);
+            let is_write = rng.random_bool(0.5);
             now = ended;
 
-            // Clients have moments of their own, and so have begins, effects and ends.
-            let at = |time: u64, what: u64| time * 1_000 + what * 100 + client;
-            let unheard = writes && rng.random_bool(0.15);
-            let effect = (!unheard || rng.random_bool(0.5)).then_some(at(effect, 1));
-            let ended = (!unheard).then_some(at(ended, 2));
-            spans.push(Span { begun: at(begun, 0), effect, ended, writes });
-            if unheard {
+            // Make all times distinct by encoding the client and the phase (start, effect or end)
+            // in the low digits.
+            let unique_time = |time: u64, phase: u64| time * 1_000 + phase * 100 + client;
+
+            // Some writes get no response. Half of those still take effect, and the client stops.
+            let no_response = is_write && rng.random_bool(0.15);
+            let effect = (!no_response || rng.random_bool(0.5)).then_some(unique_time(effect, 1));
+            let ended = (!no_response).then_some(unique_time(ended, 2));
+            spans.push(Span { begun: unique_time(begun, 0), effect, ended, writes: is_write });
+            if no_response {
                 break;
             }
         }
@@ -131,7 +144,7 @@ fn spans(rng: &mut ChaCha8Rng) -> Vec<Span> {
     spans
 }
 
-/// Operations by the time of their effect.
+/// Returns the indexes of the operations that took effect, in the order in which they did.
 fn by_effect(spans: &[Span]) -> Vec<usize> {
     let mut order: Vec<usize> =
         (0..spans.len()).filter(|number| spans[*number].effect.is_some()).collect();
@@ -139,7 +152,8 @@ fn by_effect(spans: &[Span]) -> Vec<usize> {
     order
 }
 
-/// What a correct register shows, with the revisions that a correct cluster tells.
+/// Generates a linearizable history of one register, with the revision bounds that a correct
+/// cluster would report.
 fn register(rng: &mut ChaCha8Rng) -> Vec<Call<u64>> {
     let spans = spans(rng);
     let mut calls: Vec<Call<u64>> = Vec::new();
@@ -162,7 +176,8 @@ fn register(rng: &mut ChaCha8Rng) -> Vec<Call<u64>> {
     let mut value = 0;
     let mut revision = 0;
 
-    // The revision at the moment of each effect, and what was applied when each operation ended.
+    // Apply the operations in order of effect, which fills in the results of reads. Record (time,
+    // revision) for each effect. Unrelated entries may advance the revision in between.
     let mut applied: Vec<(u64, u64)> = Vec::new();
     for number in by_effect(&spans) {
         revision += rng.random_range(0..3);
@@ -173,6 +188,7 @@ fn register(rng: &mut ChaCha8Rng) -> Vec<Call<u64>> {
         applied.extend(spans[number].effect.map(|at| (at, revision)));
     }
 
+    // A response reports the revision that was applied when the operation ended.
     let at = |moment: u64| {
         applied.iter().rev().find(|(at, _)| *at <= moment).map_or(0, |(_, revision)| *revision)
     };
@@ -180,30 +196,31 @@ fn register(rng: &mut ChaCha8Rng) -> Vec<Call<u64>> {
         call.upto = call.ended_ns.map_or(u64::MAX, at);
     }
 
-    let answers: Vec<(u64, u64)> =
+    // An operation's lower bound is the newest revision that was reported before it began.
+    let responses: Vec<(u64, u64)> =
         calls.iter().filter_map(|call| Some((call.ended_ns?, call.upto))).collect();
     for call in &mut calls {
-        let heard =
-            answers.iter().filter(|(end, _)| *end < call.begun_ns).map(|(_, revision)| *revision);
-        call.above = heard.max().unwrap_or_default();
+        let earlier_revisions =
+            responses.iter().filter(|(end, _)| *end < call.begun_ns).map(|(_, revision)| *revision);
+        call.above = earlier_revisions.max().unwrap_or_default();
     }
 
     calls
 }
 
-/// Changes one thing.
+/// Makes one random change to a history, which may or may not leave it linearizable.
 fn spoil(calls: &mut Vec<Call<u64>>, rng: &mut ChaCha8Rng) {
     let Some(number) = (0..calls.len()).collect::<Vec<_>>().choose(rng).copied() else { return };
     match rng.random_range(0..4_u32) {
-        // A write is lost, or was never asked for.
+        // Drop an operation, as if a write had been lost or never requested.
         0 => drop(calls.remove(number)),
-        // Something took less time than it did.
+        // Shorten an operation by moving its start.
         1 => {
             if let Some(end) = calls[number].ended_ns {
                 calls[number].begun_ns = rng.random_range(calls[number].begun_ns..end);
             }
         }
-        // A read found something else.
+        // Change the result of a read.
         _ => {
             let reads: Vec<usize> = (0..calls.len())
                 .filter(|number| matches!(calls[*number].action, Action::Read(_)))
@@ -215,16 +232,19 @@ fn spoil(calls: &mut Vec<Call<u64>>, rng: &mut ChaCha8Rng) {
     }
 }
 
+/// Returns whether our checker finds `calls` linearizable.
 fn our_verdict(calls: &[Call<u64>]) -> bool {
-    let judged = judge(calls, 0);
-    assert_eq!(judged.unknown, None, "small histories are always decided");
-    judged.misfits.is_empty()
+    let result = judge(calls, 0);
+    assert_eq!(result.unknown, None, "small histories are always decided");
+    result.misfits.is_empty()
 }
 
 #[test]
 fn registers_are_judged_as_an_independent_checker_judges_them() {
-    let mut possible = 0;
-    let mut impossible = 0;
+    let mut linearizable_count = 0;
+    let mut broken_count = 0;
+
+    // A correct history must pass. Every second history is then mutated.
     for seed in 0..HISTORIES {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
         let mut calls = register(&mut rng);
@@ -236,6 +256,8 @@ fn registers_are_judged_as_an_independent_checker_judges_them() {
             spoil(&mut calls, &mut rng);
         }
 
+        // The reference checker has no revisions, so compare the two without them. Revisions may
+        // only make our checker stricter.
         let with_revisions = our_verdict(&calls);
         for call in &mut calls {
             (call.above, call.upto) = (0, u64::MAX);
@@ -243,22 +265,32 @@ fn registers_are_judged_as_an_independent_checker_judges_them() {
 
         let operations: Vec<_> =
             calls.iter().map(|call| (call.action.clone(), call.begun_ns, call.ended_ns)).collect();
-        let theirs = their_verdict::<Register>(&operations);
-        assert_eq!(our_verdict(&calls), theirs, "seed {seed}: {calls:?}");
-        assert!(theirs || !with_revisions, "seed {seed}: revisions only ever rule out: {calls:?}");
-        *(if theirs { &mut possible } else { &mut impossible }) += 1;
+        let reference = their_verdict::<Register>(&operations);
+        assert_eq!(our_verdict(&calls), reference, "seed {seed}: {calls:?}");
+        assert!(
+            reference || !with_revisions,
+            "seed {seed}: revisions only ever rule out: {calls:?}"
+        );
+        if reference {
+            linearizable_count += 1;
+        } else {
+            broken_count += 1;
+        }
     }
 
     assert!(
-        impossible > 300,
-        "{impossible} of {HISTORIES} were impossible: too few to say anything"
+        broken_count > 300,
+        "{broken_count} of {HISTORIES} were impossible: too few to say anything"
     );
-    assert!(possible > 3_000, "{possible} of {HISTORIES} were possible: too few to say anything");
+    assert!(
+        linearizable_count > 3_000,
+        "{linearizable_count} of {HISTORIES} were possible: too few to say anything"
+    );
 }
 
 #[test]
 fn sets_are_judged_as_an_independent_checker_judges_them() {
-    let mut impossible = 0;
+    let mut broken_count = 0;
     for seed in 0..HISTORIES {
         let mut rng = ChaCha8Rng::seed_from_u64(1_000_000 + seed);
         let spans = spans(&mut rng);
@@ -268,6 +300,8 @@ fn sets_are_judged_as_an_independent_checker_judges_them() {
             .map(|number| Added { begun_ns: spans[*number].begun, ended_ns: spans[*number].ended });
 
         let added: Vec<Added> = added.collect();
+
+        // Apply the operations in order of effect to get the correct result of each read.
         let mut state = vec![false; added.len()];
         let mut reads = Vec::new();
         for number in by_effect(&spans) {
@@ -284,6 +318,7 @@ fn sets_are_judged_as_an_independent_checker_judges_them() {
             }
         }
 
+        // The correct history must pass. In every second history, then flip one element of a read.
         assert_eq!(sets::judge(&added, &reads), BTreeSet::new(), "seed {seed}: a correct history");
         if seed % 2 == 1
             && let Some(number) = (0..reads.len()).collect::<Vec<_>>().choose(&mut rng)
@@ -293,45 +328,47 @@ fn sets_are_judged_as_an_independent_checker_judges_them() {
             reads[*number].has[element] ^= true;
         }
 
-        let adds = added
-            .iter()
-            .enumerate()
-            .map(|(place, added)| (OnSet::Add(place), added.begun_ns, added.ended_ns));
-        let found = reads
+        // Both checkers must reach the same verdict.
+        let add_ops = added.iter().enumerate().map(|(element_index, added)| {
+            (OnSet::Add(element_index), added.begun_ns, added.ended_ns)
+        });
+        let read_ops = reads
             .iter()
             .map(|read| (OnSet::Read(read.has.clone()), read.begun_ns, Some(read.ended_ns)));
-        let theirs = their_verdict::<Grown>(&adds.chain(found).collect::<Vec<_>>());
+        let reference = their_verdict::<Grown>(&add_ops.chain(read_ops).collect::<Vec<_>>());
         let flaws = sets::judge(&added, &reads);
-        assert_eq!(flaws.is_empty(), theirs, "seed {seed}: {flaws:?} {added:?} {reads:?}");
-        impossible += u64::from(!theirs);
+        assert_eq!(flaws.is_empty(), reference, "seed {seed}: {flaws:?} {added:?} {reads:?}");
+        broken_count += u64::from(!reference);
     }
 
     assert!(
-        impossible > 500,
-        "{impossible} of {HISTORIES} were impossible: too few to say anything"
+        broken_count > 500,
+        "{broken_count} of {HISTORIES} were impossible: too few to say anything"
     );
 }
 
-/// Eight clients that always overlap; of every thirty operations one is a write that is never heard
-/// of again, until five are.
+/// Generates a linearizable history of `count` operations in which eight always overlap. Every
+/// third operation is a write. Every thirtieth gets no response, up to five in total.
 fn many(count: u64) -> Vec<Call<u64>> {
     let mut calls = Vec::new();
     let mut value = 0;
-    let mut unheard = 0;
+    let mut unanswered = 0;
     for number in 0..count {
         let begun_ns = number * 10;
         let ended_ns = Some(number * 10 + 75);
 
-        // An operation takes effect in the middle of its time, so they take effect in the order of
-        // their numbers.
+        // Each operation takes effect in the middle of its span, so the operations take effect in
+        // the order of their numbers.
         let above = number.saturating_sub(8);
         let upto = number + 1;
         let mut call = Call { action: Action::Read(vec![value]), begun_ns, ended_ns, above, upto };
         if number % 3 == 0 {
             value = number + 1;
             call.action = Action::Write(value);
-            if number % 30 == 0 && unheard < 5 {
-                (call.ended_ns, call.upto, unheard) = (None, u64::MAX, unheard + 1);
+            if number % 30 == 0 && unanswered < 5 {
+                call.ended_ns = None;
+                call.upto = u64::MAX;
+                unanswered += 1;
             }
         }
 

@@ -1,41 +1,49 @@
-//! P2, P8: what event streams tell of new jobs. A stream tells each job once, in the order of the
-//! log; a job has one revision in all streams; and unless a stream says that it left some out,
-//! nothing is missing between the first and the last job that it told.
+//! Checks promises P2 and P8 on the new-job events of event streams.
+//!
+//! A stream must deliver each job once and in log order. A job must have the same revision in all
+//! streams. No job may be missing between a stream's first and last job, unless the stream reported
+//! that it dropped events.
 
 use super::{Facts, Violation};
 use saltern_history::{Op, Operation};
 use std::collections::{BTreeMap, BTreeSet};
 
+/// The new-job events that one event stream delivered.
 struct Streamed<'a> {
-    /// The stream, for people.
+    /// A description of the stream for violation messages.
     at: String,
+    /// Whether the stream reported that it dropped events.
     lagged: bool,
+    /// The revision and jid of each job, in the order of delivery.
     jobs: &'a [(u64, String)],
 }
 
-pub(super) fn check(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
+/// Checks all event streams for duplicates, wrong order, conflicting revisions and gaps.
+pub(super) fn check(history: &Facts<'_>, violations: &mut BTreeSet<Violation>) {
     let mut streams: Vec<Streamed<'_>> = Vec::new();
-    for operation in facts.operations {
+    for operation in history.operations {
         if let Op::Stream { master, lagged, jobs } = &operation.op {
             let at = format!("the stream of {master} from {} ms", operation.begun_ns / 1_000_000);
             streams.push(Streamed { at, lagged: *lagged, jobs });
         }
     }
 
+    // Remember the first revision seen for each job and the stream that reported it. All other
+    // streams must agree.
     let mut revisions: BTreeMap<&str, (u64, &str)> = BTreeMap::new();
     for stream in &streams {
-        check_order(stream, found);
+        check_order(stream, violations);
         for (revision, jid) in stream.jobs {
             let (first, at) = *revisions.entry(jid).or_insert((*revision, &stream.at));
             if first != *revision {
                 let cause = format!("it is told at revision {revision}, and at {first} by {at}");
-                found.insert(violation(stream, jid, cause));
+                violations.insert(violation(stream, jid, cause));
             }
         }
     }
 
     for stream in streams.iter().filter(|stream| !stream.lagged) {
-        check_gaps(facts, stream, &revisions, found);
+        check_gaps(history, stream, &revisions, violations);
     }
 }
 
@@ -43,16 +51,17 @@ fn violation(stream: &Streamed<'_>, jid: &str, cause: String) -> Violation {
     Violation::Event { jid: jid.to_owned(), at: stream.at.clone(), cause }
 }
 
-fn check_order(stream: &Streamed<'_>, found: &mut BTreeSet<Violation>) {
+/// Checks that `stream` delivered each job only once, and in the order of revisions.
+fn check_order(stream: &Streamed<'_>, violations: &mut BTreeSet<Violation>) {
     let mut seen = BTreeSet::new();
     let mut newest = 0;
     for (revision, jid) in stream.jobs {
         if !seen.insert(jid) {
-            found.insert(violation(stream, jid, "it is told twice".into()));
+            violations.insert(violation(stream, jid, "it is told twice".into()));
         }
 
         if *revision < newest {
-            found.insert(violation(
+            violations.insert(violation(
                 stream,
                 jid,
                 format!("revision {revision} is told after {newest}"),
@@ -62,45 +71,49 @@ fn check_order(stream: &Streamed<'_>, found: &mut BTreeSet<Violation>) {
     }
 }
 
-/// Whatever another stream told, or a client was told, in this stream's range is told by it.
+/// Checks that `stream` omitted no job between its first and its last event. `revisions` maps each
+/// jid that any stream delivered to its revision and to that stream's description.
 fn check_gaps(
-    facts: &Facts<'_>,
+    history: &Facts<'_>,
     stream: &Streamed<'_>,
     revisions: &BTreeMap<&str, (u64, &str)>,
-    found: &mut BTreeSet<Violation>,
+    violations: &mut BTreeSet<Violation>,
 ) {
     let (Some((first, _)), Some((last, _))) = (stream.jobs.first(), stream.jobs.last()) else {
         return;
     };
 
-    let told: BTreeSet<&str> = stream.jobs.iter().map(|(_, jid)| jid.as_str()).collect();
+    // Look for jobs that another stream delivered.
+    let delivered: BTreeSet<&str> = stream.jobs.iter().map(|(_, jid)| jid.as_str()).collect();
     for (jid, (revision, at)) in revisions {
-        if revision > first && revision < last && !told.contains(jid) {
+        if revision > first && revision < last && !delivered.contains(jid) {
             let cause = format!(
                 "{at} told it at revision {revision}, and it is missing between {first} and {last}"
             );
-            found.insert(violation(stream, jid, cause));
+            violations.insert(violation(stream, jid, cause));
         }
     }
 
+    // Look for jobs that were acknowledged to a client.
     for operation in
-        facts.operations.iter().filter(|operation| operation.ok && operation.revision > 0)
+        history.operations.iter().filter(|operation| operation.ok && operation.revision > 0)
     {
         let Some(jid) = jid_of(operation) else { continue };
-        // Its entry stands above what was known when it began, and not above its answer.
-        let inside =
-            facts.known.before(operation.begun_ns) >= *first && operation.revision <= *last;
-        if inside && !told.contains(jid) {
+        // The job's entry is newer than every revision known when the submission began, and no
+        // newer than the revision in its response.
+        let is_in_range =
+            history.known.before(operation.begun_ns) >= *first && operation.revision <= *last;
+        if is_in_range && !delivered.contains(jid) {
             let cause = format!(
                 "it was acknowledged at revision {}, and it is missing up to {last}",
                 operation.revision
             );
-            found.insert(violation(stream, jid, cause));
+            violations.insert(violation(stream, jid, cause));
         }
     }
 }
 
-/// The job that an operation opened, if its client was told.
+/// Returns the id of the job that `operation` created, if the client received one.
 fn jid_of(operation: &Operation) -> Option<&str> {
     let (Op::Submit { jid, .. } | Op::Append { jid, .. }) = &operation.op else { return None };
     jid.as_deref()

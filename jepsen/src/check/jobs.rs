@@ -1,6 +1,8 @@
-//! P2: jobs. An acknowledged one is at every consistent read that began later and on every master
-//! at the end, under one jid; a refused one is nowhere and ran nowhere; and all masters hold the
-//! same.
+//! Checks promise P2 on job submissions.
+//!
+//! An acknowledged job must have exactly one jid. It must appear in every consistent read that
+//! began later, and on every master at the end. A refused job must not exist or have run anywhere.
+//! All masters must hold the same jobs.
 
 use super::reach::Reach;
 use super::starts::{Starts, starts_of};
@@ -8,46 +10,51 @@ use super::{Facts, Violation};
 use saltern_history::{JobAsked, JobSeen, Op, Operation};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What a client knows of one submission.
+/// One job submission, as its client recorded it.
 pub(super) struct Asked<'a> {
     pub(super) operation: &'a Operation,
     pub(super) job: &'a JobAsked,
+    /// The job id that the client received, if any.
     pub(super) jid: Option<&'a str>,
 }
 
-/// Submissions, starts, and what masters hold at the end.
+/// An index of everything that a history records about jobs: the submissions, the starts on
+/// minions, and the masters' final data.
 pub(super) struct Jobs<'a> {
     pub(super) facts: &'a Facts<'a>,
-    /// By token.
+    /// The submissions, by their unique name (token).
     pub(super) asked: BTreeMap<&'a str, Asked<'a>>,
-    /// How often each minion started each submission's job.
+    /// The number of times that each minion started each submission's job.
     pub(super) started: Starts<'a>,
-    /// Whom faults kept away, and when.
+    /// The periods in which faults kept minions from their masters.
     pub(super) reach: Reach<'a>,
-    /// At the end: jid, then master.
+    /// The jobs at the end of the run, by jid and then by master. `None` means that the master does
+    /// not have the job.
     pub(super) held: BTreeMap<&'a str, BTreeMap<&'a str, Option<&'a JobSeen>>>,
 }
 
-pub(super) fn check(jobs: &Jobs<'_>, found: &mut BTreeSet<Violation>) {
-    jobs.check_submissions(found);
+/// Checks that acknowledged jobs exist everywhere, that refused ones exist nowhere, and that all
+/// masters agree.
+pub(super) fn check(jobs: &Jobs<'_>, violations: &mut BTreeSet<Violation>) {
+    jobs.check_submissions(violations);
     for (jid, masters) in &jobs.held {
-        super::agree(&format!("the job {jid}"), masters, found);
+        super::agree(&format!("the job {jid}"), masters, violations);
     }
-    jobs.check_reads(found);
+    jobs.check_reads(violations);
 }
 
 impl<'a> Jobs<'a> {
-    pub(super) fn of(facts: &'a Facts<'a>) -> Self {
-        let started = starts_of(facts);
+    pub(super) fn of(history: &'a Facts<'a>) -> Self {
+        let started = starts_of(history);
         let mut jobs = Self {
-            facts,
+            facts: history,
             asked: BTreeMap::new(),
             started,
-            reach: Reach::of(facts),
+            reach: Reach::of(history),
             held: BTreeMap::new(),
         };
 
-        for operation in facts.operations {
+        for operation in history.operations {
             if let Op::Submit { token, job, jid } = &operation.op {
                 jobs.asked.insert(token, Asked { operation, job, jid: jid.as_deref() });
             } else if let Op::FinalJob { jid, job } = &operation.op {
@@ -58,10 +65,14 @@ impl<'a> Jobs<'a> {
         jobs
     }
 
-    /// Consistent reads of jobs whose submission was acknowledged.
+    /// Returns the successful consistent reads of acknowledged jobs. Each is a tuple of the read
+    /// operation, the jid, the job that was read (if found), and the job's submission.
     pub(super) fn reads(&self) -> Vec<(&'a Operation, &'a str, Option<&'a JobSeen>, &Asked<'a>)> {
-        let by_jid: BTreeMap<&str, &Asked<'a>> =
-            self.asked.values().filter_map(|asked| Some((asked.jid?, asked))).collect();
+        let by_jid: BTreeMap<&str, &Asked<'a>> = self
+            .asked
+            .values()
+            .filter_map(|submission| Some((submission.jid?, submission)))
+            .collect();
         let reads = self.facts.operations.iter().filter(|operation| operation.ok);
         let read = reads.filter_map(|operation| {
             let Op::ReadJob { jid, job } = &operation.op else { return None };
@@ -70,8 +81,10 @@ impl<'a> Jobs<'a> {
         read.collect()
     }
 
-    /// An acknowledged job is on every master, under one jid; a refused one is nowhere.
-    fn check_submissions(&self, found: &mut BTreeSet<Violation>) {
+    /// Checks that each acknowledged submission has exactly one job, which is on every master, and
+    /// that each refused submission has none. Reports submissions with an unknown outcome.
+    fn check_submissions(&self, violations: &mut BTreeSet<Violation>) {
+        // Collect the jids that the masters hold for each submission.
         let mut jids: BTreeMap<&str, BTreeSet<String>> = BTreeMap::new();
         for (jid, masters) in &self.held {
             for seen in masters.values().flatten() {
@@ -79,29 +92,32 @@ impl<'a> Jobs<'a> {
             }
         }
 
-        for (token, asked) in &self.asked {
+        for (token, submission) in &self.asked {
             let mut all = jids.get(token).cloned().unwrap_or_default();
-            all.extend(asked.jid.map(str::to_owned));
+            all.extend(submission.jid.map(str::to_owned));
             if all.len() > 1 {
-                found.insert(Violation::SubmittedTwice { token: (*token).to_owned(), jids: all });
+                violations
+                    .insert(Violation::SubmittedTwice { token: (*token).to_owned(), jids: all });
             }
 
-            match (asked.jid, asked.operation.ended()) {
-                (Some(jid), _) => self.check_held(token, jid, found),
-                (None, Some(_)) => self.check_refused(token, jids.get(token), found),
+            match (submission.jid, submission.operation.ended()) {
+                (Some(jid), _) => self.check_held(token, jid, violations),
+                (None, Some(_)) => self.check_refused(token, jids.get(token), violations),
                 (None, None) => {
-                    drop(found.insert(Violation::Unresolved(format!("the submission {token}"))))
+                    violations.insert(Violation::Unresolved(format!("the submission {token}")));
                 }
             }
         }
     }
 
-    fn check_held(&self, token: &str, jid: &str, found: &mut BTreeSet<Violation>) {
+    /// Checks that every master holds the job `jid` of the submission `token` at the end of the
+    /// run.
+    fn check_held(&self, token: &str, jid: &str, violations: &mut BTreeSet<Violation>) {
         for master in &self.facts.masters {
             let seen =
                 self.held.get(jid).and_then(|masters| masters.get(master).copied().flatten());
             if seen.is_none_or(|seen| seen.token != token) {
-                found.insert(Violation::Lost {
+                violations.insert(Violation::Lost {
                     what: format!("the job {jid} ({token})"),
                     at: (*master).to_owned(),
                 });
@@ -109,28 +125,33 @@ impl<'a> Jobs<'a> {
         }
     }
 
+    /// Checks that the refused submission `token` had no effect. `jids` are the jobs that masters
+    /// hold for it, and each of them is a violation.
     fn check_refused(
         &self,
         token: &str,
         jids: Option<&BTreeSet<String>>,
-        found: &mut BTreeSet<Violation>,
+        violations: &mut BTreeSet<Violation>,
     ) {
-        let mut ran =
-            |at: String| found.insert(Violation::RefusedRan { token: token.to_owned(), at });
+        let mut report =
+            |at: String| violations.insert(Violation::RefusedRan { token: token.to_owned(), at });
         for jid in jids.into_iter().flatten() {
-            ran(format!("the job {jid}"));
+            report(format!("the job {jid}"));
         }
 
         for (_, minion) in self.started.keys().filter(|(started, _)| *started == token) {
-            ran((*minion).to_owned());
+            report((*minion).to_owned());
         }
     }
 
-    fn check_reads(&self, found: &mut BTreeSet<Violation>) {
-        for (operation, jid, seen, asked) in self.reads() {
-            let acknowledged = asked.operation.ended().is_some_and(|end| end <= operation.begun_ns);
+    /// Checks that each consistent read found its job, if the job was acknowledged before the read
+    /// began.
+    fn check_reads(&self, violations: &mut BTreeSet<Violation>) {
+        for (operation, jid, seen, submission) in self.reads() {
+            let acknowledged =
+                submission.operation.ended().is_some_and(|end| end <= operation.begun_ns);
             if seen.is_none() && acknowledged {
-                found.insert(Violation::Lost {
+                violations.insert(Violation::Lost {
                     what: format!("the job {jid}"),
                     at: super::place(operation),
                 });

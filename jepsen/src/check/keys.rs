@@ -1,18 +1,19 @@
-//! P1: decisions on keys. Each key is a register that decisions write and consistent reads read;
-//! all of them, and what every master holds at the end, fit one order.
+//! Checks promise P1 on minion keys. Each key is treated as a register that decisions write. The
+//! decisions, the consistent reads and the masters' final states must be linearizable.
 //!
-//! A key that is not there and one that waits for a decision are one value: a minion whose key was
-//! deleted may enrol again at any time. A decision that changed nothing was answered from what its
-//! master had applied, and decides nothing.
+//! An absent key and a pending key count as the same value, because a minion whose key was deleted
+//! may enrol again at any time. A decision that changed nothing is ignored, because its master
+//! answered it from local state.
 
 use super::linear::{Action, Call, judge};
 use super::{Facts, Violation};
 use saltern_history::{Op, Operation};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// How a key stands.
+/// The state of a minion's key, as the linearizability checker models it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Stand {
+    /// The key is absent or pending.
     Open,
     Accepted,
     Rejected,
@@ -27,6 +28,8 @@ impl Stand {
         }
     }
 
+    /// Parses a key state from a read, where `None` means that the key is absent. Returns `None`
+    /// for an unknown state.
     fn of_state(state: Option<&String>) -> Option<Self> {
         match state.map(String::as_str) {
             None | Some("pending") => Some(Self::Open),
@@ -37,88 +40,95 @@ impl Stand {
     }
 }
 
-pub(super) fn check(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
-    for (minion, mut decisions) in decisions_of(facts, found) {
-        let writes = decisions.len();
+/// Checks that the decisions on each key and the reads of it are linearizable, and that all masters
+/// hold the same keys at the end.
+pub(super) fn check(history: &Facts<'_>, violations: &mut BTreeSet<Violation>) {
+    for (minion, mut calls) in decisions_of(history, violations) {
+        // The calls begin with the decisions. Append one call for each read, and retain the reads
+        // so that a bad call can be traced back to its operation.
+        let write_count = calls.len();
         let mut reads: Vec<(&Operation, String)> = Vec::new();
-        for (operation, keys) in reads_of(facts) {
+        for (operation, keys) in reads_of(history) {
             let state = keys.get(minion);
             match Stand::of_state(state) {
-                Some(stand) => {
-                    decisions.push(facts.call(operation, Action::Read(vec![stand])));
+                Some(value) => {
+                    calls.push(history.call(operation, Action::Read(vec![value])));
                     reads.push((operation, state.map_or("absent", String::as_str).to_owned()));
                 }
-                None => drop(found.insert(violation(
-                    minion,
-                    operation,
-                    format!("{state:?}, which is no state"),
-                ))),
+                None => {
+                    let reason = format!("{state:?}, which is no state");
+                    violations.insert(violation(minion, operation, reason));
+                }
             }
         }
 
-        let judged = judge(&decisions, Stand::Open);
-        if let Some(cause) = judged.unknown {
-            found.insert(Violation::Unresolved(format!(
-                "the order of decisions on {minion}: {cause}"
+        let result = judge(&calls, Stand::Open);
+        if let Some(reason) = result.unknown {
+            violations.insert(Violation::Unresolved(format!(
+                "the order of decisions on {minion}: {reason}"
             )));
         }
 
-        for misfit in judged.misfits {
-            // A write always fits: whatever was there, it sets the register.
+        for misfit in result.misfits {
+            // Only reads can fail to fit, because a write sets the register whatever its value was.
             let Some((operation, state)) =
-                misfit.call.checked_sub(writes).and_then(|read| reads.get(read))
+                misfit.call.checked_sub(write_count).and_then(|read| reads.get(read))
             else {
                 continue;
             };
 
-            let cause = format!("{state}, which may be {:?} only", misfit.may_be);
-            found.insert(violation(minion, operation, cause));
+            let reason = format!("{state}, which may be {:?} only", misfit.may_be);
+            violations.insert(violation(minion, operation, reason));
         }
     }
 
-    check_agreement(facts, found);
+    check_agreement(history, violations);
 }
 
 fn violation(minion: &str, operation: &Operation, cause: String) -> Violation {
     Violation::Key { minion: minion.to_owned(), at: super::place(operation), cause }
 }
 
-/// The decisions on each key, as calls.
+/// Returns the decisions that may have changed a key as writes for the linearizability checker, by
+/// minion id. Adds a violation for each decision with an unknown outcome.
 pub(super) fn decisions_of<'a>(
-    facts: &Facts<'a>,
-    found: &mut BTreeSet<Violation>,
+    history: &Facts<'a>,
+    violations: &mut BTreeSet<Violation>,
 ) -> BTreeMap<&'a str, Vec<Call<Stand>>> {
     let mut decisions: BTreeMap<&str, Vec<Call<Stand>>> = BTreeMap::new();
-    for operation in facts.operations {
+    for operation in history.operations {
         let Op::Decide { minion, decision, changed } = &operation.op else { continue };
         if operation.is_unknown() {
-            found.insert(Violation::Unresolved(format!("the decision to {decision} {minion}")));
+            violations
+                .insert(Violation::Unresolved(format!("the decision to {decision} {minion}")));
         }
 
         let calls = decisions.entry(minion).or_default();
         if operation.is_unknown() || (operation.ok && *changed) {
-            calls.push(facts.call(operation, Action::Write(Stand::of_decision(decision))));
+            calls.push(history.call(operation, Action::Write(Stand::of_decision(decision))));
         }
     }
     decisions
 }
 
-/// Consistent reads of the keys, and what masters hold at the end.
+/// Returns the successful consistent reads and final reads of the keys, each with the key states
+/// that it found.
 fn reads_of<'a>(
-    facts: &Facts<'a>,
+    history: &Facts<'a>,
 ) -> impl Iterator<Item = (&'a Operation, &'a BTreeMap<String, String>)> {
-    facts.operations.iter().filter(|operation| operation.ok).filter_map(|operation| {
+    history.operations.iter().filter(|operation| operation.ok).filter_map(|operation| {
         let (Op::ReadKeys { keys } | Op::FinalKeys { keys }) = &operation.op else { return None };
         Some((operation, keys))
     })
 }
 
-fn check_agreement(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
+/// Checks that all masters hold the same keys at the end of the run.
+fn check_agreement(history: &Facts<'_>, violations: &mut BTreeSet<Violation>) {
     let mut held: BTreeMap<&str, &BTreeMap<String, String>> = BTreeMap::new();
-    for operation in facts.operations {
+    for operation in history.operations {
         if let Op::FinalKeys { keys } = &operation.op {
             held.insert(&operation.process, keys);
         }
     }
-    super::agree("the keys", &held, found);
+    super::agree("the keys", &held, violations);
 }

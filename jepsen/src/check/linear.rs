@@ -1,94 +1,102 @@
-//! Whether the reads and writes of one register fit one order: a just-in-time linearizability
-//! checker that knows revisions.
+//! A linearizability checker for one register, which uses revisions to prune its search.
 //!
-//! Time runs from call to return. Between two returns nothing is decided; when an operation returns
-//! it must have taken effect, so each configuration (which of the open operations have taken
-//! effect, and the value that came of it) is carried on by every order of open writes that brings
-//! it in just then (Lowe's just-in-time linearization). Reads change nothing, so one that fits is
-//! brought in at once. A write whose outcome is unknown stays open for ever.
+//! The checker uses Lowe's just-in-time linearization. It walks through the starts and ends of the
+//! operations in order of time and maintains a set of configurations. A configuration records which
+//! of the open operations have taken effect, and the resulting value.
 //!
-//! It is brought in only where a read needs it, because it may as well come later; and of two
-//! configurations that differ in such a write only, the one that has it still to come is kept.
+//! Nothing is decided until an operation ends. That operation must have taken effect by then, so
+//! each configuration is extended by every sequence of open writes that lets it do so. Reads change
+//! nothing, so a read that matches the value is applied immediately.
 //!
-//! Revisions shorten the search: an operation's entry stands above everything that was acknowledged
-//! before it began and not above the revision of its own answer. Where these bounds order two
-//! operations, no other order is tried. Without revisions (`above` 0, `upto` the largest number)
-//! the verdict is that of plain linearizability.
+//! A write with an unknown outcome stays open forever. It is only applied where a read needs it,
+//! because it could just as well take effect later. If two configurations differ only in such a
+//! write, the checker retains the one in which the write is still pending.
 //!
-//! **It refuses** to guess: with more configurations than [`CONFIGURATIONS_MAX`] the answer is
-//! [`Judged::unknown`].
+//! Revisions shorten the search. An operation's log entry is newer than everything that was
+//! acknowledged before it began, and no newer than the revision in its own response. If these
+//! bounds order two operations, no other order is tried. With the widest bounds (0 and `u64::MAX`)
+//! the checker tests plain linearizability.
+//!
+//! The checker does not guess. With more than [`CONFIGURATIONS_MAX`] configurations it gives up and
+//! sets [`RegisterVerdict::unknown`].
 
 use std::collections::BTreeSet;
 
-/// Configurations at one moment. A dozen clients on one register make hundreds; far above that the
-/// search takes too long.
+/// The maximum number of configurations (possible states of the search) at one time. A dozen
+/// clients on one register produce hundreds. Far more than that makes the search too slow.
 pub const CONFIGURATIONS_MAX: usize = 20_000;
 
-/// Operations that are open at one time: one bit each.
+/// The maximum number of concurrent operations. Each one takes a bit of a `u128`.
 pub const OPEN_MAX: usize = 128;
 
-/// What an operation does to the register.
+/// The effect or the result of an operation on a register.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Action<V> {
-    /// Sets it.
+    /// A write of this value.
     Write(V),
-    /// Found one of these. Most reads found one value; some tell only what it was not.
+    /// A read that saw one of these values. Most reads have exactly one, but some only rule out
+    /// other values.
     Read(Vec<V>),
 }
 
-/// One operation on the register.
+/// One read or write of a register, with its time span and the bounds on its revision.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Call<V> {
-    /// What it does.
+    /// The value written, or the values read.
     pub action: Action<V>,
-    /// When it began.
+    /// The start time, in nanoseconds.
     pub begun_ns: u64,
-    /// When it ended; nothing for a write whose outcome is unknown.
+    /// The end time in nanoseconds, or `None` for a write whose outcome is unknown.
     pub ended_ns: Option<u64>,
-    /// Its entry, or the state that it read, is at least this: for a write, above it.
+    /// The lower bound on the operation's revision. A read saw at least this revision, and a
+    /// write's log entry is strictly newer.
     pub above: u64,
-    /// Its entry, or the state that it read, is not above this.
+    /// The inclusive upper bound on the revision that a read saw or that a write created.
     pub upto: u64,
 }
 
-/// An operation that fits no order with what ended before it.
+/// An operation that cannot be linearized with the operations that ended before it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Misfit<V> {
-    /// Its place in the calls.
+    /// The index of the operation in the checked calls.
     pub call: usize,
-    /// The values that the register may have had when it ended.
+    /// The values that the register may have had when the operation ended.
     pub may_be: BTreeSet<V>,
 }
 
-/// The judgement over one register.
+/// The result of checking one register for linearizability.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Judged<V> {
-    /// Reads that fit nowhere, each judged as if the earlier ones had not been.
+    /// The reads that cannot be linearized. Each was checked as if the earlier bad reads had not
+    /// happened.
     pub misfits: Vec<Misfit<V>>,
-    /// Why the search was given up, if it was.
+    /// The reason why the search was abandoned, or `None` if it finished.
     pub unknown: Option<String>,
 }
 
-/// One way in which everything up to now may have happened: the open operations that have taken
-/// effect, as bits, and the value.
+/// One possible state of the search: a bit mask of the open operations that have already taken
+/// effect, and the resulting value of the register.
 type Configuration<V> = (u128, V);
 
-/// An open operation: its bit, and its place in the calls.
+/// An operation that has started but not ended: its bit in the masks, and its index in the calls.
 type Open = (u128, usize);
 
+/// The state of the linearizability search for one register.
 struct Search<'a, V> {
     calls: &'a [Call<V>],
-    /// Bits that are free.
+    /// The bits that are not assigned to any open operation.
     free: u128,
+    /// The open reads.
     reads: Vec<Open>,
-    /// Writes with an end.
+    /// The open writes that will get a response.
     writes: Vec<Open>,
-    /// Writes without one.
+    /// The writes with an unknown outcome, which stay open forever.
     unheard: Vec<Open>,
+    /// All states that are consistent with the history so far.
     configurations: BTreeSet<Configuration<V>>,
 }
 
-/// Judges the calls of one register that begins with `initial`.
+/// Checks whether `calls` are linearizable on a register whose first value is `initial`.
 pub fn judge<V: Clone + Ord>(calls: &[Call<V>], initial: V) -> Judged<V> {
     let mut search = Search {
         calls,
@@ -99,40 +107,44 @@ pub fn judge<V: Clone + Ord>(calls: &[Call<V>], initial: V) -> Judged<V> {
         configurations: BTreeSet::from([(0, initial)]),
     };
 
-    let mut judged = Judged { misfits: Vec::new(), unknown: None };
-    for (_, returns, call) in moments(calls) {
-        let outcome = if returns { search.end(call) } else { search.begin(call).map(|()| None) };
+    let mut verdict = Judged { misfits: Vec::new(), unknown: None };
+    for (_, is_end, call) in moments(calls) {
+        let outcome = if is_end { search.end(call) } else { search.begin(call).map(|()| None) };
         match outcome {
-            Ok(Some(may_be)) => judged.misfits.push(Misfit { call, may_be }),
+            Ok(Some(possible_values)) => {
+                verdict.misfits.push(Misfit { call, may_be: possible_values })
+            }
             Ok(None) => {}
-            Err(cause) => {
-                judged.unknown = Some(cause);
-                return judged;
+            Err(reason) => {
+                verdict.unknown = Some(reason);
+                return verdict;
             }
         }
     }
 
-    judged
+    verdict
 }
 
-/// Begins and ends in the order of time. Where both fall on one moment the begin comes first: their
-/// order is unknown, so the two overlap.
+/// Returns the starts and ends of the calls as (time, whether it is the end, index of the call),
+/// sorted by time. At equal times starts come first, so that calls of unknown order overlap.
 fn moments<V>(calls: &[Call<V>]) -> Vec<(u64, bool, usize)> {
-    let mut moments = Vec::with_capacity(2 * calls.len());
+    let mut endpoints = Vec::with_capacity(2 * calls.len());
     for (number, call) in calls.iter().enumerate() {
-        // A read without an end says nothing.
+        // A read without a response carries no information.
         if call.ended_ns.is_none() && matches!(call.action, Action::Read(_)) {
             continue;
         }
-        moments.push((call.begun_ns, false, number));
-        moments.extend(call.ended_ns.map(|end| (end.max(call.begun_ns), true, number)));
+        endpoints.push((call.begun_ns, false, number));
+        endpoints.extend(call.ended_ns.map(|end| (end.max(call.begun_ns), true, number)));
     }
 
-    moments.sort_unstable();
-    moments
+    endpoints.sort_unstable();
+    endpoints
 }
 
 impl<V: Clone + Ord> Search<'_, V> {
+    /// Marks the call with index `call` as open and assigns it the lowest free bit. Fails if no bit
+    /// is free.
     fn begin(&mut self, call: usize) -> Result<(), String> {
         let bit = self.free & self.free.wrapping_neg();
         if bit == 0 {
@@ -149,24 +161,32 @@ impl<V: Clone + Ord> Search<'_, V> {
         Ok(())
     }
 
-    /// Brings `call` in everywhere. Gives the values that the register may have had, if it fits
-    /// nowhere. A write fits whatever was there; if a bad read beside it keeps it out by its
-    /// revision, that read is what is found.
+    /// Ends the call with index `call`, retaining only the configurations in which it has taken
+    /// effect.
+    ///
+    /// Returns `None` if the call can be linearized. Otherwise returns the values that the register
+    /// may have had. Fails if there are too many configurations.
     fn end(&mut self, call: usize) -> Result<Option<BTreeSet<V>>, String> {
         let is_write = matches!(self.calls[call].action, Action::Write(_));
         let open = if is_write { &self.writes } else { &self.reads };
-        let Some(place) = open.iter().position(|(_, open)| *open == call) else { return Ok(None) };
-        let bit = open[place].0;
+        let Some(position) = open.iter().position(|(_, open)| *open == call) else {
+            return Ok(None);
+        };
+        let bit = open[position].0;
+
+        // A write fits any value. If only the revision of a concurrent bad read blocks it, ignore
+        // the revisions, so that the read gets the blame.
         let mut next = self.carried_on(call, bit, true)?;
         if next.is_empty() && is_write {
             next = self.carried_on(call, bit, false)?;
         }
 
         let open = if is_write { &mut self.writes } else { &mut self.reads };
-        open.swap_remove(place);
+        open.swap_remove(position);
         self.free |= bit;
         if next.is_empty() {
-            // The next call is judged as if this one had not been.
+            // Leave the configurations unchanged, so that later calls are checked as if this one
+            // had not happened.
             return Ok(Some(self.configurations.iter().map(|(_, value)| value.clone()).collect()));
         }
 
@@ -174,41 +194,46 @@ impl<V: Clone + Ord> Search<'_, V> {
         Ok(None)
     }
 
-    /// Leaves out every configuration that has used up a write without an end, where another one
-    /// has the same without it.
+    /// Removes redundant configurations. A configuration that has applied a write of unknown
+    /// outcome is redundant if another one is the same but still has that write pending.
     fn without_the_worse(&self, all: BTreeSet<Configuration<V>>) -> BTreeSet<Configuration<V>> {
-        let used = |done: u128| {
-            self.unheard.iter().map(|(bit, _)| *bit).filter(move |bit| done & bit != 0)
+        let applied_unknown_writes = |applied: u128| {
+            self.unheard.iter().map(|(bit, _)| *bit).filter(move |bit| applied & bit != 0)
         };
-        let is_worse = |(done, value): &Configuration<V>| {
-            used(*done).any(|bit| all.contains(&(done & !bit, value.clone())))
+        let is_redundant = |(applied, value): &Configuration<V>| {
+            applied_unknown_writes(*applied)
+                .any(|bit| all.contains(&(applied & !bit, value.clone())))
         };
-        let worse: Vec<Configuration<V>> =
-            all.iter().filter(|one| is_worse(one)).cloned().collect();
-        let mut left = all;
-        for one in &worse {
-            left.remove(one);
+        let redundant: Vec<Configuration<V>> =
+            all.iter().filter(|configuration| is_redundant(configuration)).cloned().collect();
+        let mut remaining = all;
+        for configuration in &redundant {
+            remaining.remove(configuration);
         }
-        left
+        remaining
     }
 
-    /// Every configuration in which `call` has just come in, its bit given back.
+    /// Returns all configurations that follow from the current ones by applying open operations
+    /// until `call` has taken effect. The call's `bit` is cleared in the results. Revision bounds
+    /// only restrict the order of writes if `use_revisions` is set.
+    ///
+    /// Fails if there are too many configurations.
     fn carried_on(
         &self,
         call: usize,
         bit: u128,
-        bounded: bool,
+        use_revisions: bool,
     ) -> Result<BTreeSet<Configuration<V>>, String> {
         let mut seen = BTreeSet::new();
         let mut next = BTreeSet::new();
-        let mut left: Vec<Configuration<V>> = self.configurations.iter().cloned().collect();
-        let useful = self.useful();
-        while let Some((done, value)) = left.pop() {
-            let done = self.with_reads(done, &value);
-            if done & bit != 0 {
-                next.insert((done & !bit, value));
-            } else if seen.insert((done, value)) {
-                self.step(done, bounded, &useful, &mut left);
+        let mut stack: Vec<Configuration<V>> = self.configurations.iter().cloned().collect();
+        let needed_writes = self.useful();
+        while let Some((applied, value)) = stack.pop() {
+            let applied = self.with_reads(applied, &value);
+            if applied & bit != 0 {
+                next.insert((applied & !bit, value));
+            } else if seen.insert((applied, value)) {
+                self.step(applied, use_revisions, &needed_writes, &mut stack);
             }
 
             if seen.len() + next.len() > CONFIGURATIONS_MAX {
@@ -221,70 +246,88 @@ impl<V: Clone + Ord> Search<'_, V> {
         Ok(next)
     }
 
-    /// Writes without an end that wrote what an open read found. No other one has to come now.
+    /// Returns the writes of unknown outcome whose value an open read saw. No other such write
+    /// needs to take effect yet.
     fn useful(&self) -> Vec<Open> {
-        let is_found = |value: &V| {
-            let found = |call: usize| matches!(&self.calls[call].action, Action::Read(found) if found.contains(value));
-            self.reads.iter().any(|(_, call)| found(*call))
+        let is_seen_by_open_read = |value: &V| {
+            self.reads.iter().any(|(_, call)| match &self.calls[*call].action {
+                Action::Read(values) => values.contains(value),
+                Action::Write(_) => false,
+            })
         };
-        let is_useful = |call: usize| matches!(&self.calls[call].action, Action::Write(value) if is_found(value));
-        self.unheard.iter().copied().filter(|(_, call)| is_useful(*call)).collect()
+        let is_needed = |call: usize| match &self.calls[call].action {
+            Action::Write(value) => is_seen_by_open_read(value),
+            Action::Read(_) => false,
+        };
+        self.unheard.iter().copied().filter(|(_, call)| is_needed(*call)).collect()
     }
 
-    /// Brings in every open read that found `value`: one may have waited for another.
-    fn with_reads(&self, mut done: u128, value: &V) -> u128 {
+    /// Returns the mask `applied` plus all open reads that saw `value` and whose revisions allow
+    /// them now. Repeats until nothing changes, because applying one read may unblock another.
+    fn with_reads(&self, mut applied: u128, value: &V) -> u128 {
         loop {
-            let before = done;
+            let before = applied;
 
-            // Most have none: the bounds are taken when there is one.
-            let mut earliest = None;
+            // Compute the revision bounds lazily, since usually no read matches.
+            let mut bounds = None;
             for (bit, call) in &self.reads {
                 if before & bit == 0
-                    && let Action::Read(found) = &self.calls[*call].action
-                    && found.contains(value)
-                    && self.may_come(*earliest.get_or_insert_with(|| self.earliest(before)), *call)
+                    && let Action::Read(values) = &self.calls[*call].action
+                    && values.contains(value)
+                    && self.may_come(*bounds.get_or_insert_with(|| self.earliest(before)), *call)
                 {
-                    done |= bit;
+                    applied |= bit;
                 }
             }
 
-            if done == before {
-                return done;
+            if applied == before {
+                return applied;
             }
         }
     }
 
-    /// Brings in one open write, each in turn; one without an end only where it lets a read in.
-    fn step(&self, done: u128, bounded: bool, useful: &[Open], left: &mut Vec<Configuration<V>>) {
-        let earliest = self.earliest(done);
-        for (place, (bit, call)) in self.writes.iter().chain(useful).enumerate() {
+    /// Pushes onto `stack` each configuration that results from applying one more open write to the
+    /// mask `applied`. A write of unknown outcome (from `needed_writes`) is only applied if that
+    /// lets a read take effect.
+    fn step(
+        &self,
+        applied: u128,
+        use_revisions: bool,
+        needed_writes: &[Open],
+        stack: &mut Vec<Configuration<V>>,
+    ) {
+        let bounds = self.earliest(applied);
+        for (index, (bit, call)) in self.writes.iter().chain(needed_writes).enumerate() {
             let Action::Write(value) = &self.calls[*call].action else { continue };
-            let next = done | bit;
-            if next == done || (bounded && !self.may_come(earliest, *call)) {
+            let next = applied | bit;
+            if next == applied || (use_revisions && !self.may_come(bounds, *call)) {
                 continue;
             }
-            if place < self.writes.len() || self.with_reads(next, value) != next {
-                left.push((next, value.clone()));
+            if index < self.writes.len() || self.with_reads(next, value) != next {
+                stack.push((next, value.clone()));
             }
         }
     }
 
-    /// What `call` must wait for by its revision: anything that waits and stands at or below what
-    /// `call` stands above. Two reads of one revision have no order.
-    fn may_come(&self, earliest: Earliest, call: usize) -> bool {
-        let above = self.calls[call].above;
+    /// Returns whether the revisions allow `call` to take effect next. They do not if a pending
+    /// operation must come first, because its upper bound is at or below the lower bound of `call`.
+    /// Two reads of the same revision may come in either order.
+    fn may_come(&self, bounds: Earliest, call: usize) -> bool {
+        let floor = self.calls[call].above;
         match self.calls[call].action {
-            Action::Write(_) => earliest.write > above && earliest.read > above,
-            Action::Read(_) => earliest.write > above && earliest.read >= above,
+            Action::Write(_) => bounds.write > floor && bounds.read > floor,
+            Action::Read(_) => bounds.write > floor && bounds.read >= floor,
         }
     }
 
-    /// The bounds of everything that waits and has an end.
-    fn earliest(&self, done: u128) -> Earliest {
+    /// Returns the lowest upper bounds on the revisions of the pending writes and reads. An open
+    /// operation is pending if it is not in the mask `applied`. Writes of unknown outcome are
+    /// ignored.
+    fn earliest(&self, applied: u128) -> Earliest {
         let lowest = |open: &[Open]| {
             let mut lowest = u64::MAX;
             for (bit, call) in open {
-                if done & bit == 0 {
+                if applied & bit == 0 {
                     lowest = lowest.min(self.calls[*call].upto);
                 }
             }
@@ -294,7 +337,8 @@ impl<V: Clone + Ord> Search<'_, V> {
     }
 }
 
-/// The lowest revision that a write, and a read, that waits must not be above.
+/// The lowest upper bound on the revision among the pending writes, and among the pending reads. An
+/// operation is pending if it is open and has not taken effect.
 #[derive(Clone, Copy)]
 struct Earliest {
     write: u64,

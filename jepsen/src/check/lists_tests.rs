@@ -1,5 +1,5 @@
-//! Lists: planted anomalies are found by their names, and small random histories are judged as a
-//! search of all orders judges them.
+//! Tests the checker for list appends. Planted anomalies must be found under their usual names, and
+//! small random histories must get the same verdict as from an exhaustive search.
 
 use super::{Violation, check};
 use rand::seq::IndexedRandom;
@@ -11,13 +11,13 @@ use todc_utils::linearizability::WGLChecker;
 use todc_utils::linearizability::history::{Action as Theirs, History};
 use todc_utils::specifications::Specification;
 
-/// Random histories; two of three are spoilt.
+/// The number of random histories. Two thirds of them are mutated.
 const HISTORIES: u64 = 1_500;
 
 type Lists = BTreeMap<String, Vec<u64>>;
 
-fn lists(of: &[(&str, &[u64])]) -> Lists {
-    of.iter().map(|(list, elements)| ((*list).to_owned(), elements.to_vec())).collect()
+fn lists(entries: &[(&str, &[u64])]) -> Lists {
+    entries.iter().map(|(list, elements)| ((*list).to_owned(), elements.to_vec())).collect()
 }
 
 fn append(element: u64, to: &[&str], begun_ns: u64, ended_ns: i64) -> Operation {
@@ -33,13 +33,14 @@ fn append(element: u64, to: &[&str], begun_ns: u64, ended_ns: i64) -> Operation 
     }
 }
 
-fn read(found: Lists, begun_ns: u64, ended_ns: i64) -> Operation {
-    let op = Op::ReadLists { round: 1, lists: found };
+fn read(lists: Lists, begun_ns: u64, ended_ns: i64) -> Operation {
+    let op = Op::ReadLists { round: 1, lists };
     Operation { process: "reads".into(), op, ok: true, revision: 0, begun_ns, ended_ns }
 }
 
-fn last(master: &str, found: Lists) -> Operation {
-    let op = Op::FinalLists { round: 1, lists: found };
+/// Returns a read of `master`'s lists at the end of the run.
+fn last(master: &str, lists: Lists) -> Operation {
+    let op = Op::FinalLists { round: 1, lists };
     Operation {
         process: master.into(),
         op,
@@ -50,8 +51,8 @@ fn last(master: &str, found: Lists) -> Operation {
     }
 }
 
-/// What is found about lists, and about nothing else: these histories have no faults, no keys and
-/// no phases.
+/// Returns only the violations that concern lists. The other checkers would complain that these
+/// histories have no faults, keys or phases.
 fn found(history: &[Operation]) -> Vec<Violation> {
     let is_of_lists = |violation: &Violation| {
         matches!(
@@ -65,12 +66,15 @@ fn found(history: &[Operation]) -> Vec<Violation> {
     check(history).into_iter().filter(is_of_lists).collect()
 }
 
+/// Returns the names of the serializability anomalies in `history`.
 fn anomalies(history: &[Operation]) -> BTreeSet<String> {
-    let named = found(history).into_iter().filter_map(|violation| match violation {
-        Violation::Lists { anomaly, .. } => Some(anomaly),
-        _ => None,
-    });
-    named.collect()
+    let mut names = BTreeSet::new();
+    for violation in found(history) {
+        if let Violation::Lists { anomaly, .. } = violation {
+            names.insert(anomaly);
+        }
+    }
+    names
 }
 
 #[test]
@@ -111,8 +115,8 @@ fn a_read_of_half_a_command_is_found() {
 
 #[test]
 fn information_that_runs_in_a_circle_is_found() {
-    // The first read has 1 and not 2, the second one 2 and not 1: no order of the two appends shows
-    // both.
+    // The first read sees 1 but not 2, and the second sees 2 but not 1. No order of the two appends
+    // explains both.
     let history = [
         append(1, &["a"], 1, 9),
         append(2, &["b"], 1, 9),
@@ -149,12 +153,13 @@ fn a_refused_append_that_shows_is_found() {
     refused.ok = false;
     let history = [refused, append(2, &["a"], 3, 4), read(lists(&[("a", &[1, 2])]), 5, 6)];
     assert!(anomalies(&history).contains("G1a"), "{:?}", anomalies(&history));
+
     let mut history = history.to_vec();
     history.push(last("m1", lists(&[("a", &[1, 2])])));
     assert!(found(&history).iter().any(|found| matches!(found, Violation::RefusedRan { .. })));
 }
 
-/// All lists of a round as one object.
+/// The sequential specification of all lists of a round, for the reference checker.
 struct Round;
 
 #[derive(Debug, Clone)]
@@ -185,8 +190,10 @@ impl Specification for Round {
     }
 }
 
-/// Clients that overlap; each operation takes effect at one moment. A last read shows everything.
+/// Generates a correct history of two or three overlapping clients. Each operation takes effect at
+/// one instant, and a last read sees all elements.
 fn random(rng: &mut ChaCha8Rng) -> Vec<Operation> {
+    // Draw each operation as (time of effect, start, end, whether it is an append).
     let mut effects: Vec<(u64, u64, u64, bool)> = Vec::new();
     for client in 0..rng.random_range(2..=3_u64) {
         let mut now = client;
@@ -199,19 +206,20 @@ fn random(rng: &mut ChaCha8Rng) -> Vec<Operation> {
         }
     }
 
+    // Apply the operations in order of effect to get the correct result of each read.
     effects.sort_unstable();
     let mut state = Lists::new();
     let mut history = Vec::new();
-    for (number, (_, begun, ended, writes)) in effects.into_iter().enumerate() {
+    for (number, (_, begun, ended, is_append)) in effects.into_iter().enumerate() {
         let element = number as u64 + 1;
         let ended = ended as i64;
-        if writes {
-            let to: &[&str] =
+        if is_append {
+            let target_lists: &[&str] =
                 [&["a"][..], &["b"], &["a", "b"]].choose(rng).copied().unwrap_or(&["a"]);
-            for list in to {
+            for list in target_lists {
                 state.entry((*list).to_owned()).or_default().push(element);
             }
-            history.push(append(element, to, begun, ended));
+            history.push(append(element, target_lists, begun, ended));
         } else {
             history.push(read(state.clone(), begun, ended));
         }
@@ -221,7 +229,8 @@ fn random(rng: &mut ChaCha8Rng) -> Vec<Operation> {
     history
 }
 
-/// Changes one read: an element is missing, or two have changed places.
+/// Mutates one list in one random read, either by swapping two neighbouring elements or by dropping
+/// the last.
 fn spoil(history: &mut [Operation], rng: &mut ChaCha8Rng) {
     let reads: Vec<usize> = (0..history.len())
         .filter(|number| matches!(history[*number].op, Op::ReadLists { .. }))
@@ -233,8 +242,8 @@ fn spoil(history: &mut [Operation], rng: &mut ChaCha8Rng) {
     let Some(list) = names.choose(rng) else { return };
     let Some(elements) = lists.get_mut(list) else { return };
     if elements.len() > 1 && rng.random_bool(0.5) {
-        let place = rng.random_range(1..elements.len());
-        elements.swap(place - 1, place);
+        let index = rng.random_range(1..elements.len());
+        elements.swap(index - 1, index);
     } else {
         elements.pop();
         if elements.is_empty() {
@@ -243,24 +252,28 @@ fn spoil(history: &mut [Operation], rng: &mut ChaCha8Rng) {
     }
 }
 
+/// Returns whether the reference checker, which searches all orders, finds `history` linearizable.
 fn their_verdict(history: &[Operation]) -> bool {
-    let mut moments = Vec::new();
+    let mut endpoints = Vec::new();
     for (number, operation) in history.iter().enumerate() {
-        let action = match &operation.op {
-            Op::Append { element, lists, .. } => OnLists::Append(*element, lists.clone()),
-            Op::ReadLists { lists, .. } => OnLists::Read(lists.clone()),
-            other => panic!("{other:?} is not made here"),
+        let op = &operation.op;
+        let action = if let Op::Append { element, lists, .. } = op {
+            OnLists::Append(*element, lists.clone())
+        } else if let Op::ReadLists { lists, .. } = op {
+            OnLists::Read(lists.clone())
+        } else {
+            panic!("{op:?} is not made here")
         };
-        moments.push((operation.begun_ns, false, number, action.clone()));
-        moments.push((operation.ended().expect("heard of"), true, number, action));
+        endpoints.push((operation.begun_ns, false, number, action.clone()));
+        endpoints.push((operation.ended().expect("heard of"), true, number, action));
     }
 
-    moments.sort_by_key(|(at, end, ..)| (*at, *end));
-    let action = |(_, end, number, action)| {
-        (number, if end { Theirs::Response(action) } else { Theirs::Call(action) })
+    endpoints.sort_by_key(|(at, is_end, ..)| (*at, *is_end));
+    let action = |(_, is_end, number, action)| {
+        (number, if is_end { Theirs::Response(action) } else { Theirs::Call(action) })
     };
     WGLChecker::<Round>::is_linearizable(History::from_actions(
-        moments.into_iter().map(action).collect(),
+        endpoints.into_iter().map(action).collect(),
     ))
 }
 

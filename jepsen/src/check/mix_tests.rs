@@ -1,5 +1,5 @@
-//! The checkers of the mixes find what they are for: a good history passes, and each doctored one
-//! is found out.
+//! Tests the checkers for registers, authentication, enrolments, lists and event streams. A correct
+//! history must pass, and each tampered history must be caught.
 
 use super::sets::shape;
 use super::{FRESH_WITHIN, Violation, check};
@@ -8,7 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 const MASTERS: [&str; 3] = ["m1", "m2", "m3"];
 
-/// A second, in the nanoseconds of a history: these are slow enough for what is called fresh.
+/// One second in nanoseconds. These histories count in seconds, so that reads can exceed the
+/// freshness limit.
 const SECOND: u64 = 1_000_000_000;
 
 fn operation(process: &str, op: Op, revision: u64, begun_s: u64, ended_s: u64) -> Operation {
@@ -17,6 +18,7 @@ fn operation(process: &str, op: Op, revision: u64, begun_s: u64, ended_s: u64) -
     Operation { process: process.into(), op, ok: true, revision, begun_ns, ended_ns }
 }
 
+/// Returns a write of the register `r` that takes one second.
 fn set(value: u64, revision: u64, begun_s: u64) -> Operation {
     operation(
         "writer",
@@ -27,6 +29,8 @@ fn set(value: u64, revision: u64, begun_s: u64) -> Operation {
     )
 }
 
+/// Returns a read of the register `r` that takes one second and finds `value` at `revision`.
+/// `at_least` is the minimum revision that the client requested.
 fn read(
     process: &str,
     mode: ReadMode,
@@ -76,13 +80,15 @@ fn appended(jid: &str, revision: u64, begun_s: u64) -> Operation {
     operation("lists", op, revision, begun_s, begun_s + 1)
 }
 
-/// A run in which everything went well. Doctored histories differ from it in one thing.
+/// Returns a history without violations. The tests tamper with it or add to it.
 fn good() -> Vec<Operation> {
     let victims = BTreeSet::from(["m3".to_owned()]);
     let strike = Op::Strike { strike: "isolate m3".into(), victims };
     let mut history = vec![
+        // Master m3 is isolated from second 8 to second 40.
         operation("nemesis", Op::Phase { phase: "faults".into() }, 0, 0, 0),
         operation("nemesis", strike, 0, 8, 40),
+        // A register is written twice and read at every consistency level.
         set(1, 10, 2),
         read("checked", ReadMode::Consistent, 0, 1, 11, 4),
         set(2, 20, 6),
@@ -90,17 +96,20 @@ fn good() -> Vec<Operation> {
         read("local", ReadMode::Local, 0, 1, 15, 8),
         read("checked", ReadMode::Consistent, 0, 2, 22, 10),
         read("session", ReadMode::Session, 20, 2, 21, 12),
+        // The key of x is accepted and then rejected. Only the isolated m3 still admits x.
         decide("x", "accept", 30, 20),
         authenticate("x", "m1", false, true, 22),
         decide("x", "reject", 40, 24),
         authenticate("x", "m2", false, false, 26),
         authenticate("x", "m3", true, true, 26),
         authenticate("ghost", "m3", true, false, 26),
+        // Three minions enrol while the keys are being read.
         enrol("e1", 30),
         enrol("e2", 32),
         enrol("e3", 34),
         operation("reads", Op::ReadKeys { keys: keys(&["x", "e1"]) }, 50, 32, 33),
         operation("reads", Op::ReadKeys { keys: keys(&["x", "e1", "e2", "e3"]) }, 51, 36, 37),
+        // Three jobs are appended to a list and delivered by two event streams.
         appended("j1", 60, 50),
         appended("j2", 62, 52),
         appended("j3", 64, 54),
@@ -108,6 +117,7 @@ fn good() -> Vec<Operation> {
         stream("m2", &[(62, "j2"), (64, "j3")]),
     ];
 
+    // All masters end with the same keys, registers and lists.
     for master in MASTERS {
         history.push(operation(
             master,
@@ -126,32 +136,35 @@ fn good() -> Vec<Operation> {
     history
 }
 
-/// Every minion waits for a decision, but `x`, whose key is rejected.
+/// Returns key states in which `x` is rejected and all other `minions` are pending.
 fn keys(minions: &[&str]) -> BTreeMap<String, String> {
     let state = |minion: &str| if minion == "x" { "rejected" } else { "pending" };
     let read = minions.iter().map(|minion| ((*minion).to_owned(), state(minion).to_owned()));
     read.collect()
 }
 
+/// Returns the violations of the good history with `more` operations added.
 fn added(more: impl IntoIterator<Item = Operation>) -> Vec<Violation> {
     let mut history = good();
     history.extend(more);
     check(&history)
 }
 
-fn doctored(doctor: impl Fn(&mut Operation)) -> Vec<Violation> {
+/// Returns the violations of the good history after applying `tamper` to every operation.
+fn doctored(tamper: impl Fn(&mut Operation)) -> Vec<Violation> {
     let mut history = good();
-    history.iter_mut().for_each(doctor);
+    history.iter_mut().for_each(tamper);
     assert_ne!(history, good(), "the doctor did something");
     check(&history)
 }
 
-fn assert_found(found: &[Violation], wanted: impl Fn(&Violation) -> bool) {
-    assert!(found.iter().any(wanted), "{found:?}");
+fn assert_found(violations: &[Violation], predicate: impl Fn(&Violation) -> bool) {
+    assert!(violations.iter().any(predicate), "{violations:?}");
 }
 
-fn is_register(words: &str) -> impl Fn(&Violation) -> bool {
-    move |violation| matches!(violation, Violation::Register { cause, .. } if cause.contains(words))
+/// Returns a predicate for register violations whose description contains `text`.
+fn is_register(text: &str) -> impl Fn(&Violation) -> bool {
+    move |violation| matches!(violation, Violation::Register { cause, .. } if cause.contains(text))
 }
 
 #[test]
@@ -163,19 +176,21 @@ fn a_good_history_passes() {
 fn a_consistent_read_of_an_old_value_is_found() {
     let found = added([read("checked", ReadMode::Consistent, 0, 1, 23, 14)]);
     assert_found(&found, is_register("may be {2} only"));
-    let mut old = read("checked", ReadMode::Consistent, 0, 2, 23, 14);
-    if let Op::ReadRegisters { stale, .. } = &mut old.op {
+
+    let mut marked_stale = read("checked", ReadMode::Consistent, 0, 2, 23, 14);
+    if let Op::ReadRegisters { stale, .. } = &mut marked_stale.op {
         *stale = true;
     }
-    assert_found(&added([old]), is_register("was called old"));
+    assert_found(&added([marked_stale]), is_register("was called old"));
 }
 
 #[test]
 fn a_write_with_an_unknown_outcome_may_show_or_not_but_not_both() {
-    let mut unheard = set(3, 0, 60);
-    (unheard.ok, unheard.ended_ns) = (false, NEVER);
+    let mut unknown_write = set(3, 0, 60);
+    unknown_write.ok = false;
+    unknown_write.ended_ns = NEVER;
 
-    let finals = |value: u64| {
+    let ending_with = |value: u64| {
         let mut history = good();
         for operation in &mut history {
             if let Op::FinalRegisters { values } = &mut operation.op {
@@ -183,19 +198,23 @@ fn a_write_with_an_unknown_outcome_may_show_or_not_but_not_both() {
             }
         }
 
-        history.push(unheard.clone());
+        history.push(unknown_write.clone());
         history
     };
 
-    assert_eq!(check(&finals(3)), []);
-    assert_eq!(check(&finals(2)), []);
-    let mut back = finals(2);
-    back.push(read("checked", ReadMode::Consistent, 0, 3, 70, 70));
-    assert_found(&check(&back), is_register("may be {3} only"));
+    // The register may end with or without the write's value.
+    assert_eq!(check(&ending_with(3)), []);
+    assert_eq!(check(&ending_with(2)), []);
+
+    // Once a read has shown the value, the register must not go back.
+    let mut reverted = ending_with(2);
+    reverted.push(read("checked", ReadMode::Consistent, 0, 3, 70, 70));
+    assert_found(&check(&reverted), is_register("may be {3} only"));
 }
 
 #[test]
 fn a_relaxed_read_that_is_older_than_it_may_be_is_found() {
+    // A session read must respect the requested revision and the session's earlier reads.
     let session = added([read("session", ReadMode::Session, 21, 1, 22, 14)]);
     assert_found(&session, is_register("which it handed in, has 2"));
     assert_found(&session, is_register("its session had read 2"));
@@ -204,6 +223,7 @@ fn a_relaxed_read_that_is_older_than_it_may_be_is_found() {
         is_register("revision 21, and 22 was handed in"),
     );
 
+    // A local read may only lag by less than the freshness limit.
     let late = 8 + FRESH_WITHIN.as_secs();
     assert_found(
         &added([read("local", ReadMode::Local, 0, 1, 15, late)]),
@@ -215,12 +235,13 @@ fn a_relaxed_read_that_is_older_than_it_may_be_is_found() {
         "it is not that old"
     );
 
-    let mut told = read("local", ReadMode::Local, 0, 1, 15, late);
-    if let Op::ReadRegisters { stale, .. } = &mut told.op {
+    // It may lag further if the master marks it as stale.
+    let mut marked_stale = read("local", ReadMode::Local, 0, 1, 15, late);
+    if let Op::ReadRegisters { stale, .. } = &mut marked_stale.op {
         *stale = true;
     }
 
-    assert_eq!(added([told]), [], "it says itself that it is old");
+    assert_eq!(added([marked_stale]), [], "it says itself that it is old");
 }
 
 #[test]
@@ -283,10 +304,13 @@ fn a_value_from_the_future_is_found() {
 
 #[test]
 fn a_session_after_a_reject_and_none_after_an_accept_are_found() {
-    let is = |words: &'static str| move |found: &Violation| matches!(found, Violation::Authenticated { cause, .. } if cause.contains(words));
-    assert_found(&added([authenticate("x", "m1", false, true, 28)]), is("was let in"));
-    assert_found(&added([authenticate("x", "m1", false, false, 22)]), is("was turned away"));
-    assert_found(&added([authenticate("ghost", "m3", true, true, 28)]), is("was never accepted"));
+    let mentions = |text: &'static str| move |found: &Violation| matches!(found, Violation::Authenticated { cause, .. } if cause.contains(text));
+    assert_found(&added([authenticate("x", "m1", false, true, 28)]), mentions("was let in"));
+    assert_found(&added([authenticate("x", "m1", false, false, 22)]), mentions("was turned away"));
+    assert_found(
+        &added([authenticate("ghost", "m3", true, true, 28)]),
+        mentions("was never accepted"),
+    );
     assert_eq!(
         added([authenticate("x", "m1", false, true, 24)]),
         [],
@@ -296,7 +320,7 @@ fn a_session_after_a_reject_and_none_after_an_accept_are_found() {
 
 #[test]
 fn an_enrolment_that_is_lost_is_found_with_its_shape() {
-    let lost = |minion: &'static str, master: &'static str| {
+    let check_without = |minion: &'static str, master: &'static str| {
         doctored(move |operation| {
             if let Op::FinalKeys { keys } = &mut operation.op
                 && (master == "all" || operation.process == master)
@@ -306,13 +330,13 @@ fn an_enrolment_that_is_lost_is_found_with_its_shape() {
         })
     };
 
-    let is = |words: &'static str| move |found: &Violation| matches!(found, Violation::Lost { what, .. } if what.contains(words));
-    assert_found(&lost("e1", "all"), is("a lost prefix, on 3 of 3"));
-    assert_found(&lost("e2", "m2"), is("a lost middle, on 1 of 3"));
-    assert_found(&lost("e3", "m2"), is("a lost end, on 1 of 3"));
+    let mentions = |text: &'static str| move |found: &Violation| matches!(found, Violation::Lost { what, .. } if what.contains(text));
+    assert_found(&check_without("e1", "all"), mentions("a lost prefix, on 3 of 3"));
+    assert_found(&check_without("e2", "m2"), mentions("a lost middle, on 1 of 3"));
+    assert_found(&check_without("e3", "m2"), mentions("a lost end, on 1 of 3"));
 
     let read = operation("reads", Op::ReadKeys { keys: keys(&["x", "e2", "e3"]) }, 52, 38, 39);
-    assert_found(&added([read]), is("the enrolment of e1, acknowledged before"));
+    assert_found(&added([read]), mentions("the enrolment of e1, acknowledged before"));
     assert_eq!(
         [shape(&[0, 2], 3), shape(&[0, 1, 2], 3), shape(&[], 3)],
         ["lost here and there", "everything is lost", "nothing is lost"]
@@ -321,36 +345,49 @@ fn an_enrolment_that_is_lost_is_found_with_its_shape() {
 
 #[test]
 fn a_stream_with_a_gap_a_repetition_or_a_wrong_order_is_found() {
-    let with = |jobs: &'static [(u64, &'static str)]| added([stream("m3", jobs)]);
-    let is = |words: &'static str| move |found: &Violation| matches!(found, Violation::Event { cause, .. } if cause.contains(words));
-    assert_found(&with(&[(60, "j1"), (64, "j3")]), is("it is missing between 60 and 64"));
-    assert_found(&with(&[(60, "j1"), (60, "j1")]), is("told twice"));
-    assert_found(&with(&[(62, "j2"), (60, "j1")]), is("revision 60 is told after 62"));
-    assert_found(&with(&[(60, "j1"), (63, "j2")]), is("told at revision 63, and at 62"));
+    let check_with_stream = |jobs: &'static [(u64, &'static str)]| added([stream("m3", jobs)]);
+    let mentions = |text: &'static str| move |found: &Violation| matches!(found, Violation::Event { cause, .. } if cause.contains(text));
+    assert_found(
+        &check_with_stream(&[(60, "j1"), (64, "j3")]),
+        mentions("it is missing between 60 and 64"),
+    );
+    assert_found(&check_with_stream(&[(60, "j1"), (60, "j1")]), mentions("told twice"));
+    assert_found(
+        &check_with_stream(&[(62, "j2"), (60, "j1")]),
+        mentions("revision 60 is told after 62"),
+    );
+    assert_found(
+        &check_with_stream(&[(60, "j1"), (63, "j2")]),
+        mentions("told at revision 63, and at 62"),
+    );
 
-    let mut told = stream("m3", &[(60, "j1"), (64, "j3")]);
-    if let Op::Stream { lagged, .. } = &mut told.op {
+    let mut lagging = stream("m3", &[(60, "j1"), (64, "j3")]);
+    if let Op::Stream { lagged, .. } = &mut lagging.op {
         *lagged = true;
     }
 
-    assert_eq!(added([told]), [], "it says itself that it left some out");
+    assert_eq!(added([lagging]), [], "it says itself that it left some out");
 
-    // An acknowledged job that no stream told.
+    // A gap is also found if no other stream delivered the job, because a client got its
+    // acknowledgement.
     let history: Vec<Operation> =
         good().into_iter().filter(|operation| !matches!(operation.op, Op::Stream { .. })).collect();
     let gap =
         history.into_iter().chain([stream("m1", &[(60, "j1"), (64, "j3")])]).collect::<Vec<_>>();
-    assert_found(&check(&gap), is("it was acknowledged at revision 62"));
+    assert_found(&check(&gap), mentions("it was acknowledged at revision 62"));
 }
 
 #[test]
 fn masters_that_end_with_different_registers_or_lists_are_found() {
-    let found = doctored(|operation| match &mut operation.op {
-        Op::FinalRegisters { values } if operation.process == "m3" => {
-            drop(values.insert("r".into(), 1))
+    let found = doctored(|operation| {
+        if operation.process != "m3" {
+            return;
         }
-        Op::FinalLists { lists, .. } if operation.process == "m3" => drop(lists.remove("a")),
-        _ => {}
+        if let Op::FinalRegisters { values } = &mut operation.op {
+            values.insert("r".into(), 1);
+        } else if let Op::FinalLists { lists, .. } = &mut operation.op {
+            lists.remove("a");
+        }
     });
 
     assert_found(

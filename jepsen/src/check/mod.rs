@@ -1,31 +1,37 @@
-//! Judges a history of real processes. Pure: a saved history can be judged again.
+//! Checks the history of a run on real processes against Saltern's promises. The checkers are pure
+//! functions, so a saved history can be checked again.
 //!
-//! | promise | file | what is looked for |
-//! |---|---|---|
-//! | P1 | `keys` | decisions on a key, consistent reads of it, and every master at the end fit one order |
-//! | P1, P10 | `revocation` | masters with a majority let in exactly the accepted minions |
-//! | P1, P8 | `registers` | writes, consistent reads and every master at the end fit one order, register by register |
-//! | P1, P6, P8 | `reads` | relaxed reads: not older than what was handed in, than the session, than fresh may be; never too new |
-//! | P1, P8 | `sets` | enrolments: no prefix, middle or end is lost, and nothing on one master only |
-//! | P2 | `jobs` | an acknowledged job is at every later consistent read and on every master; a refused one ran nowhere |
-//! | P2, P8 | `append` | commands over several lists and reads of them fit one order that agrees with real time |
-//! | P2, P8 | `events` | streams tell each job once, in the order of the log, with no gap that is not told |
-//! | P3 | `starts` | no minion's disk shows more than one start of a job, or a start of one that no client asked for |
-//! | P4, P5 | `returns` | what was shown once stays; every targeted minion is in one state that fits what happened |
-//! | P6 | `mine` | nothing older than what was acknowledged, and no step back within a session |
-//! | P7 | `reach` | at the end every minion works through a master |
-//! | P7 | `availability` | no verdict: how long nothing could be written, and how long minions had no master |
-//! | P8 | `revisions` | revisions rise with real time |
-//! | P9 | `corrupt` | no master runs on a log or a durable mark that is not what was written |
-//! | P12 | `pushes` | an acknowledged revision of files is whole wherever it is served, and on every master at the end |
-//! | P17 | `batches` | no batched job ran on more minions at one time than its size allows |
-//! | | `run` | every fault was seen, enough of every kind was carried out, every process that died came up again |
+//! - `keys` (P1): decisions on a key and consistent reads of it are linearizable.
+//! - `revocation` (P1, P10): masters with a majority admit exactly the accepted minions.
+//! - `registers` (P1, P8): writes and consistent reads of each register are linearizable.
+//! - `reads` (P1, P6, P8): a relaxed read is not older than its requested revision, its session or
+//!   the freshness limit allows, and never too new.
+//! - `sets` (P1, P8): no enrolment is lost, and none exists on only one master.
+//! - `jobs` (P2): an acknowledged job is in every later consistent read and on every master. A
+//!   refused job ran nowhere.
+//! - `append` (P2, P8): appends to several lists and reads of them are strictly serializable.
+//! - `events` (P2, P8): streams deliver each job once, in log order, and report every gap.
+//! - `starts` (P3): no minion started a job twice, or started one that no client submitted.
+//! - `returns` (P4, P5): a return never changes once seen, and every targeted minion has one status
+//!   that fits what happened.
+//! - `mine` (P6): no read is older than an acknowledged value, or goes back within a session.
+//! - `reachability` (P7): at the end every minion is attached to a master.
+//! - `availability` (P7): measures, without a verdict, how long writes failed and how long minions
+//!   had no master.
+//! - `revisions` (P8): revisions increase with real time.
+//! - `corrupt` (P9): no master runs on a log or a durable mark that differs from what was written.
+//! - `pushes` (P12): an acknowledged revision of files is complete wherever it is served, and is on
+//!   every master at the end.
+//! - `batches` (P17): no batched job ran on more minions at once than its size allows.
+//! - `run`: every fault took effect, enough operations of every kind succeeded, and every process
+//!   that died came up again.
 //!
-//! Orders are searched for by [`linear`]; everything that masters hold at the end is compared
-//! between them.
+//! [`linearizability`] searches for a valid order of operations. The final reads, which fetch each
+//! master's data at the end of the run, take part in these checks and must also agree with each
+//! other.
 //!
-//! An outcome that stayed unknown is [`Violation::Unresolved`], and a run that showed nothing is
-//! [`Violation::Empty`]; neither is a pass.
+//! An outcome that stayed unknown gives [`Violation::Unresolved`], and a run that exercised too
+//! little gives [`Violation::Empty`]. Neither counts as a pass.
 
 mod append;
 pub mod availability;
@@ -68,151 +74,154 @@ use saltern_history::{Op, Operation};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-/// What a history broke. Every variant names where to look.
+/// A problem that a checker found in a history. The fields locate the operations involved.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Violation {
-    /// Something acknowledged is missing.
+    /// An acknowledged write is missing.
     Lost {
-        /// What was acknowledged.
+        /// A description of the acknowledged write.
         what: String,
-        /// Where it is missing.
+        /// The read or the master from which the write is missing.
         at: String,
     },
-    /// One submission has more than one job.
+    /// One submission created more than one job.
     SubmittedTwice {
-        /// The submission.
+        /// The unique name of the submission.
         token: String,
-        /// Its jobs.
+        /// The ids of the jobs that the submission created.
         jids: BTreeSet<String>,
     },
-    /// A refused submission has a job or was started.
+    /// A submission was refused, but it created a job or a minion started it.
     RefusedRan {
-        /// The submission.
+        /// The unique name of the submission.
         token: String,
-        /// Where it was seen.
+        /// The job, minion or master where the submission took effect.
         at: String,
     },
     /// A minion started a job more than once.
     StartedTwice {
-        /// The submission.
+        /// The unique name of the submission that created the job.
         token: String,
-        /// The minion.
+        /// The id of the minion.
         minion: String,
-        /// How often.
+        /// The number of times that the minion started the job.
         times: u64,
     },
-    /// A minion started a job that no client submitted for it.
+    /// A minion started a job that no client submitted for that minion.
     StartedUnasked {
-        /// The submission.
+        /// The submission name that the job left on the minion's disk.
         token: String,
-        /// The minion.
+        /// The id of the minion.
         minion: String,
     },
-    /// A batched job ran on too many minions at one time.
+    /// A batched job ran on more minions at once than its batch size allows.
     Overlap(Overlap),
-    /// A targeted minion's state is not what it must be.
+    /// A job shows a wrong return or status for one of its targeted minions.
     Outcome {
-        /// The job.
+        /// The id of the job.
         jid: String,
-        /// The minion.
+        /// The id of the targeted minion.
         minion: String,
-        /// Where it was read.
+        /// A description of the read that showed the problem.
         at: String,
-        /// What is wrong.
+        /// A description of what is wrong with the return or status.
         cause: String,
     },
-    /// A key is not as it was decided.
+    /// A read showed a key state that the decisions on that key do not allow.
     Key {
-        /// The minion.
+        /// The id of the minion that owns the key.
         minion: String,
-        /// Where it was read.
+        /// A description of the read that showed the problem.
         at: String,
-        /// What was read and what was allowed.
+        /// A description of the state that was read and of the states that were allowed.
         cause: String,
     },
-    /// The mine went back, or shows what no client sent.
+    /// A mine value went back to an older one, or is a value that no client sent.
     Mine {
-        /// The minion.
+        /// The id of the minion that owns the mine value.
         minion: String,
-        /// Where it was read.
+        /// A description of the read that showed the problem.
         at: String,
-        /// What was read and what was allowed.
+        /// A description of the value that was read and of the values that were allowed.
         cause: String,
     },
-    /// A register shows what it cannot stand at.
+    /// A read returned a value that the register cannot have had at that point.
     Register {
-        /// Which.
+        /// The name of the register.
         register: String,
-        /// Where it was read.
+        /// A description of the read that showed the problem.
         at: String,
-        /// What was read and what was allowed.
+        /// A description of the value that was read and of the values that were allowed.
         cause: String,
     },
-    /// A minion works through no master, and nothing keeps it from them any more.
+    /// A minion has no master at the end of the run, although all faults have been healed.
     Adrift {
-        /// The minion.
+        /// The id of the minion.
         minion: String,
-        /// Since when, in milliseconds of the run.
+        /// The time at which the minion lost its master, in milliseconds since the start of the
+        /// run.
         since_ms: u64,
     },
-    /// A minion was let in, or turned away, against what was decided.
+    /// A master admitted or refused a minion contrary to the decisions on the minion's key.
     Authenticated {
-        /// The minion.
+        /// The id of the minion.
         minion: String,
-        /// Where.
+        /// A description of the master and the time of the authentication.
         at: String,
-        /// What is wrong.
+        /// A description of the wrong admission or refusal.
         cause: String,
     },
-    /// Appends to lists and reads of them fit no order.
+    /// The appends to the lists of one round and the reads of them are not strictly serializable.
     Lists {
-        /// The round.
+        /// The number of the round.
         round: u64,
-        /// The anomaly's name in the literature, `torn` for half a command.
+        /// The anomaly's name in the literature (such as `G0`), or `torn` for an append that
+        /// reached only some of its lists.
         anomaly: String,
-        /// The operations that show it.
+        /// A description of the operations that show the anomaly.
         cause: String,
     },
-    /// A stream of events tells what it must not, or leaves something out.
+    /// An event stream delivered a job twice, out of order or at a wrong revision, or silently
+    /// omitted it.
     Event {
-        /// The job.
+        /// The id of the job.
         jid: String,
-        /// The stream.
+        /// A description of the stream.
         at: String,
-        /// What is wrong.
+        /// A description of what is wrong with the event.
         cause: String,
     },
-    /// Two masters disagree at the end.
+    /// Two masters hold different data at the end of the run.
     Differs {
-        /// About what.
+        /// A description of the data that differs.
         what: String,
-        /// What each of them holds.
+        /// The value that each master holds, formatted for display.
         masters: String,
     },
-    /// An operation that began after another one was acknowledged stands before it in the log.
+    /// An operation began after another one was acknowledged, but precedes it in the log.
     OutOfOrder {
-        /// The earlier one and its revision.
+        /// A description of the operation that was acknowledged first, with its revision.
         earlier: String,
-        /// The later one and its revision.
+        /// A description of the operation that began later, with its revision.
         later: String,
     },
-    /// A master ran on data that is not what was written.
+    /// A master kept running on corrupt data.
     RanCorrupt {
-        /// Which.
+        /// The name of the master.
         master: String,
-        /// What was done to its data, and what was found in it.
+        /// A description of the damage to the master's data, and of what was found in it.
         cause: String,
     },
-    /// A process did not come up again.
+    /// A process did not come up after a restart.
     NotUp {
-        /// Which.
+        /// The name of the master or minion.
         member: String,
-        /// What it said.
+        /// The output of the process.
         cause: String,
     },
-    /// The outcome of a write could not be found out.
+    /// The outcome of the described write or check could not be determined.
     Unresolved(String),
-    /// The run does not show what it has to.
+    /// The run exercised too little to prove anything, for the given reason.
     Empty(String),
 }
 
@@ -270,7 +279,8 @@ impl fmt::Display for Violation {
 }
 
 impl Violation {
-    /// Names that stand in the operations which it is about: a minion, a job, a register.
+    /// Returns the names (of minions, jobs, registers and so on) by which the operations involved
+    /// in this violation can be found in the history.
     pub fn about(&self) -> Vec<&str> {
         match self {
             Self::SubmittedTwice { token, jids } => {
@@ -302,59 +312,62 @@ impl Violation {
     }
 }
 
-/// The words of a sentence that may be names: with a digit in them, and longer than a count.
-fn names_in(words: &str) -> Vec<&str> {
-    let part = |c: char| c.is_whitespace() || "\"(),:;[]{}".contains(c);
+/// Returns the words of `text` that may be names. Such a word contains a digit and is longer than
+/// three bytes, which excludes most counts.
+fn names_in(text: &str) -> Vec<&str> {
+    let is_separator = |c: char| c.is_whitespace() || "\"(),:;[]{}".contains(c);
     let is_name = |word: &&str| word.len() > 3 && word.contains(|c: char| c.is_ascii_digit());
-    words.split(part).filter(is_name).collect()
+    text.split(is_separator).filter(is_name).collect()
 }
 
-/// The judgement over a run.
+/// The overall result of checking a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
-    /// Everything acknowledged is there, and the run showed what it had to.
+    /// No promise was broken, and the run exercised enough to show that.
     Pass,
-    /// Something is broken.
+    /// At least one promise was broken.
     Fail,
-    /// Nothing is known to be broken, and not everything is known.
+    /// No promise is known to be broken, but some outcome stayed unknown or the run exercised too
+    /// little.
     Unknown,
 }
 
 impl Verdict {
-    /// The judgement that follows from what was found.
+    /// Returns the verdict for a run with the given violations.
     pub fn of(violations: &[Violation]) -> Self {
-        let unknown = |violation: &Violation| {
+        let is_inconclusive = |violation: &Violation| {
             matches!(violation, Violation::Unresolved(_) | Violation::Empty(_))
         };
         match violations {
             [] => Self::Pass,
-            some if some.iter().all(unknown) => Self::Unknown,
+            some if some.iter().all(is_inconclusive) => Self::Unknown,
             _ => Self::Fail,
         }
     }
 }
 
-/// What a history says, sorted by what it is about.
+/// A history, together with the indexes that several checkers need.
 struct Facts<'a> {
     operations: &'a [Operation],
-    /// Masters that were read at the end.
+    /// The masters whose data was read at the end of the run.
     masters: BTreeSet<&'a str>,
-    /// Ends of strikes that hurt a minion or its jobs, by minion.
+    /// The end times (in nanoseconds) of the faults that hit each minion or its jobs, by minion id.
     hurt: BTreeMap<&'a str, Vec<u64>>,
-    /// The newest revision that was known at each moment.
+    /// The newest revision that any client had seen at each point in time.
     known: Known,
 }
 
 impl<'a> Facts<'a> {
     fn of(operations: &'a [Operation]) -> Self {
         let known = Known::of(operations);
-        let mut facts = Self { operations, masters: BTreeSet::new(), hurt: BTreeMap::new(), known };
+        let mut history =
+            Self { operations, masters: BTreeSet::new(), hurt: BTreeMap::new(), known };
         for operation in operations {
             if let Op::FinalKeys { .. } = &operation.op {
-                facts.masters.insert(&operation.process);
+                history.masters.insert(&operation.process);
             } else if let Op::Strike { victims, .. } = &operation.op {
                 for victim in victims {
-                    facts
+                    history
                         .hurt
                         .entry(victim)
                         .or_default()
@@ -363,15 +376,17 @@ impl<'a> Facts<'a> {
             }
         }
 
-        facts
+        history
     }
 
-    /// Whether `minion` or a job of it was struck at or after `since`.
+    /// Returns whether a fault that hit `minion` or one of its jobs ended at or after `since` (in
+    /// nanoseconds).
     fn was_hurt_after(&self, minion: &str, since: u64) -> bool {
         self.hurt.get(minion).is_some_and(|ends| ends.iter().any(|end| *end >= since))
     }
 
-    /// An operation on a register: when it was open, and between which revisions it stands.
+    /// Converts `operation` into a call for the linearizability checker, with its time span and the
+    /// bounds on its revision.
     fn call<V>(&self, operation: &Operation, action: Action<V>) -> Call<V> {
         let upto =
             if operation.ok && operation.revision > 0 { operation.revision } else { u64::MAX };
@@ -381,7 +396,8 @@ impl<'a> Facts<'a> {
     }
 }
 
-/// Where something was seen, for people.
+/// Describes a read for a violation message: the client and the time, or the master for a final
+/// read.
 pub(crate) fn place(operation: &Operation) -> String {
     if operation.op.is_of_a_client() {
         format!("a read of {} at {} ms", operation.process, operation.begun_ns / 1_000_000)
@@ -390,40 +406,42 @@ pub(crate) fn place(operation: &Operation) -> String {
     }
 }
 
-/// All masters hold the same.
+/// Adds a violation unless all masters hold the same value. `held` maps each master to its value,
+/// and `what` describes the data.
 fn agree<V: fmt::Debug + PartialEq>(
     what: &str,
     held: &BTreeMap<&str, V>,
-    found: &mut BTreeSet<Violation>,
+    violations: &mut BTreeSet<Violation>,
 ) {
     let mut values = held.values();
     let first = values.next();
     if values.any(|value| Some(value) != first) {
-        found.insert(Violation::Differs { what: what.to_owned(), masters: format!("{held:?}") });
+        violations
+            .insert(Violation::Differs { what: what.to_owned(), masters: format!("{held:?}") });
     }
 }
 
-/// Everything that a history breaks, sorted.
+/// Runs all checkers on a history and returns the violations, sorted.
 pub fn check(operations: &[Operation]) -> Vec<Violation> {
-    let facts = Facts::of(operations);
-    let mut found = BTreeSet::new();
-    keys::check(&facts, &mut found);
-    revocation::check(&facts, &mut found);
-    registers::check(&facts, &mut found);
-    reads::check(&facts, &mut found);
-    sets::check(&facts, &mut found);
-    let jobs = Jobs::of(&facts);
-    jobs::check(&jobs, &mut found);
-    returns::check(&jobs, &mut found);
-    reach::check(&jobs.reach, &mut found);
-    starts::check(&facts, &mut found);
-    batches::check(&facts, &mut found);
-    append::check(&facts, &mut found);
-    events::check(&facts, &mut found);
-    pushes::check(&facts, &mut found);
-    mine::check(&facts, &mut found);
-    revisions::check(&facts, &mut found);
-    corrupt::check(&facts, &mut found);
-    run::check(&facts, &mut found);
-    found.into_iter().collect()
+    let history = Facts::of(operations);
+    let mut violations = BTreeSet::new();
+    keys::check(&history, &mut violations);
+    revocation::check(&history, &mut violations);
+    registers::check(&history, &mut violations);
+    reads::check(&history, &mut violations);
+    sets::check(&history, &mut violations);
+    let jobs = Jobs::of(&history);
+    jobs::check(&jobs, &mut violations);
+    returns::check(&jobs, &mut violations);
+    reach::check(&jobs.reach, &mut violations);
+    starts::check(&history, &mut violations);
+    batches::check(&history, &mut violations);
+    append::check(&history, &mut violations);
+    events::check(&history, &mut violations);
+    pushes::check(&history, &mut violations);
+    mine::check(&history, &mut violations);
+    revisions::check(&history, &mut violations);
+    corrupt::check(&history, &mut violations);
+    run::check(&history, &mut violations);
+    violations.into_iter().collect()
 }

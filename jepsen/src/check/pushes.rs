@@ -1,25 +1,30 @@
-//! P12: every acknowledged revision of files is on every master at the end, and no read shows files
-//! of another push in it.
+//! Checks promise P12 on pushed files. Every acknowledged revision must be on every master at the
+//! end, and no read of a revision may show files from another push.
 
 use super::{Facts, Violation};
 use saltern_history::Op;
 use std::collections::BTreeSet;
 
-pub(super) fn check(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
+/// Checks that each read of a push shows only that push's files, and that every master served every
+/// acknowledged push at the end.
+pub(super) fn check(history: &Facts<'_>, violations: &mut BTreeSet<Violation>) {
+    // Every file of a push contains the push's number. Record who read which push.
     let mut served = BTreeSet::new();
-    for operation in facts.operations {
+    for operation in history.operations {
         let Op::ReadRevision { number, found: files } = &operation.op else { continue };
         served.insert((operation.process.as_str(), *number));
         if files.iter().any(|file| *file != number.to_string()) {
             let at = format!("a read of {}, which shows {files:?}", operation.process);
-            found.insert(Violation::Lost { what: format!("a part of push {number}"), at });
+            violations.insert(Violation::Lost { what: format!("a part of push {number}"), at });
         }
     }
 
-    for operation in facts.operations {
+    // Final reads are recorded under the master's name, so each master must be among the readers.
+    for operation in history.operations {
         let Op::Push { number, commit: Some(commit) } = &operation.op else { continue };
-        for master in facts.masters.iter().filter(|master| !served.contains(&(**master, *number))) {
-            found.insert(Violation::Lost {
+        for master in history.masters.iter().filter(|master| !served.contains(&(**master, *number)))
+        {
+            violations.insert(Violation::Lost {
                 what: format!("push {number} ({commit})"),
                 at: format!("{master}, at the end"),
             });

@@ -1,45 +1,51 @@
-//! P7, and what P5 asks of it: whom faults kept away from whom, and when. At the end, when
-//! everything has healed, every minion that ever worked works through a master again.
+//! Tracks when faults may have kept a minion from its masters, and checks promise P7: once all
+//! faults are healed, every minion that was ever attached has a master again. The check of P5 uses
+//! the same data to decide whether a job was allowed to expire.
 //!
-//! A strike concerns a minion if it names the minion or the master that it worked through, if it
-//! took the majority, or if its effect is unknown: it names no victim, or the history does not tell
-//! where the minion worked.
+//! A fault affects a minion if it hits the minion, the minion's master or at least half of the
+//! masters. A fault with an unknown effect also counts. That is the case if it names no victim, or
+//! if the history does not show the minion's master.
 
 use super::{Facts, Violation};
 use saltern_history::Op;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+/// A fault from the history, with its time span and its victims.
 struct Strike<'a> {
     begun_ns: u64,
     ended_ns: u64,
     victims: &'a BTreeSet<String>,
+    /// Whether the fault affects every minion, because it hit at least half of the masters or names
+    /// no victim.
     hits_all: bool,
 }
 
-/// Strikes, and the masters that minions worked through.
+/// The faults of a run and the minions' changes of master. Together they show when a minion may
+/// have been unreachable.
 pub(super) struct Reach<'a> {
-    /// By their beginning.
+    /// The faults, sorted by start time.
     strikes: Vec<Strike<'a>>,
-    /// When each minion began to work through a master, or ceased to.
+    /// Each minion's changes of master as (time in nanoseconds, new master), sorted by time. `None`
+    /// means that the minion lost its master.
     works: BTreeMap<&'a str, Vec<(u64, Option<&'a str>)>>,
 }
 
-/// At the end every minion works.
-pub(super) fn check(reach: &Reach<'_>, found: &mut BTreeSet<Violation>) {
-    for (minion, changes) in &reach.works {
+/// Checks that every minion that was ever attached to a master has one at the end of the run.
+pub(super) fn check(reachability: &Reach<'_>, violations: &mut BTreeSet<Violation>) {
+    for (minion, changes) in &reachability.works {
         if let Some((since_ns, None)) = changes.last() {
             let minion = (*minion).to_owned();
             let since_ms = since_ns / 1_000_000;
-            found.insert(Violation::Adrift { minion, since_ms });
+            violations.insert(Violation::Adrift { minion, since_ms });
         }
     }
 }
 
 impl<'a> Reach<'a> {
-    pub(super) fn of(facts: &Facts<'a>) -> Self {
+    pub(super) fn of(history: &Facts<'a>) -> Self {
         let mut reach = Self { strikes: Vec::new(), works: BTreeMap::new() };
-        for operation in facts.operations {
+        for operation in history.operations {
             if let Op::Works { minion, master } = &operation.op {
                 reach
                     .works
@@ -47,9 +53,9 @@ impl<'a> Reach<'a> {
                     .or_default()
                     .push((operation.begun_ns, master.as_deref()));
             } else if let Op::Strike { victims, .. } = &operation.op {
-                let masters =
-                    facts.masters.iter().filter(|master| victims.contains(**master)).count();
-                let hits_all = victims.is_empty() || 2 * masters >= facts.masters.len();
+                let masters_hit =
+                    history.masters.iter().filter(|master| victims.contains(**master)).count();
+                let hits_all = victims.is_empty() || 2 * masters_hit >= history.masters.len();
                 let ended_ns = operation.ended().unwrap_or(u64::MAX);
                 reach.strikes.push(Strike {
                     begun_ns: operation.begun_ns,
@@ -62,29 +68,36 @@ impl<'a> Reach<'a> {
 
         reach.strikes.sort_by_key(|strike| strike.begun_ns);
 
-        // What stands at one moment stays in the order in which it was told.
+        // The sort is stable, so changes at the same time keep the order in which they were
+        // recorded.
         reach.works.values_mut().for_each(|changes| changes.sort_by_key(|(at, _)| *at));
         reach
     }
 
-    /// The longest time from `since_ns` to `until_ns` in which no strike concerned `minion`.
+    /// Returns the longest period between `since_ns` and `until_ns` in which no fault affected
+    /// `minion`.
     pub(super) fn calm(&self, minion: &str, since_ns: u64, until_ns: u64) -> Duration {
         let mut longest = 0;
-        let mut free_ns = since_ns;
-        for strike in self.strikes.iter().filter(|strike| self.concerns(strike, minion)) {
-            longest = longest.max(strike.begun_ns.min(until_ns).saturating_sub(free_ns));
-            free_ns = free_ns.max(strike.ended_ns);
+        let mut fault_free_since_ns = since_ns;
+        for fault in self.strikes.iter().filter(|fault| self.concerns(fault, minion)) {
+            longest = longest.max(fault.begun_ns.min(until_ns).saturating_sub(fault_free_since_ns));
+            fault_free_since_ns = fault_free_since_ns.max(fault.ended_ns);
         }
-        Duration::from_nanos(longest.max(until_ns.saturating_sub(free_ns)))
+        Duration::from_nanos(longest.max(until_ns.saturating_sub(fault_free_since_ns)))
     }
 
-    fn concerns(&self, strike: &Strike<'_>, minion: &str) -> bool {
-        if strike.hits_all || strike.victims.contains(minion) {
+    /// Returns whether `fault` may have kept `minion` from its master. This is assumed if the
+    /// minion had no known master when the fault began.
+    fn concerns(&self, fault: &Strike<'_>, minion: &str) -> bool {
+        if fault.hits_all || fault.victims.contains(minion) {
             return true;
         }
         let Some(changes) = self.works.get(minion) else { return true };
-        let before = changes[..changes.partition_point(|(at, _)| *at <= strike.begun_ns)].last();
-        before.and_then(|(_, master)| *master).is_none_or(|master| strike.victims.contains(master))
+        let last_change =
+            changes[..changes.partition_point(|(at, _)| *at <= fault.begun_ns)].last();
+        last_change
+            .and_then(|(_, master)| *master)
+            .is_none_or(|master| fault.victims.contains(master))
     }
 }
 
@@ -111,7 +124,9 @@ mod tests {
         at("swarm", Op::Works { minion: "a".into(), master: master.map(str::to_owned) }, at_s, at_s)
     }
 
-    /// A pure job for one minion, submitted after 10 s with a minute to live, that ended so.
+    /// Returns a history with one job for the minion `a`, which is attached to m1. The job is
+    /// submitted at 10 s with a minute to live, and either `expired` or returned. The `more`
+    /// operations are added.
     fn history(expired: bool, more: impl IntoIterator<Item = Operation>) -> Vec<Operation> {
         let minions = BTreeSet::from(["a".to_owned()]);
         let job =
@@ -121,6 +136,7 @@ mod tests {
             vec![at("nemesis", Op::Phase { phase: "faults".into() }, 0, 0), works(Some("m1"), 1)];
         history.extend([at("jobs-1", submitted, 10, 11)].into_iter().chain(more));
 
+        // Every master ends with the same view of the job.
         for master in MASTERS {
             history.push(at(master, Op::FinalKeys { keys: BTreeMap::new() }, 100, 100));
             let mut returns = BTreeMap::new();
@@ -144,6 +160,8 @@ mod tests {
         history
     }
 
+    /// Returns whether the run failed because a job expired although no fault kept its minion from
+    /// it.
     fn is_expiry(found: &[Violation]) -> bool {
         let expiry = |found: &Violation| matches!(found, Violation::Outcome { cause, .. } if cause.contains("nothing kept it"));
         found.iter().any(expiry) && Verdict::of(found) == Verdict::Fail
@@ -153,12 +171,14 @@ mod tests {
     fn a_job_may_expire_only_where_faults_kept_its_minion_away() {
         assert_eq!(check(&history(false, [strike(&["m2"], 12, 14)])), []);
 
-        // A cluster that delivers nothing: each strike was over long before the job's time was.
+        // A short fault does not excuse an expiry, whatever it hit, because it ended long before
+        // the job's deadline.
         for victims in [&["m1"] as &[&str], &["m2"], &["a"], &MASTERS, &[]] {
             let found = check(&history(true, [strike(victims, 12, 14)]));
             assert!(is_expiry(&found), "{victims:?}: {found:?}");
         }
 
+        // A long fault or a series of faults is an excuse, if it affects the minion.
         for victims in [&["m1"] as &[&str], &["a"], &["m2", "m3"], &[]] {
             assert_eq!(
                 check(&history(true, [strike(victims, 12, 65)])),
@@ -174,6 +194,7 @@ mod tests {
             );
         }
 
+        // A long fault on an unrelated master is no excuse.
         let found = check(&history(true, [strike(&["m2"], 12, 65)]));
         assert!(is_expiry(&found), "it worked through another master all the time: {found:?}");
     }

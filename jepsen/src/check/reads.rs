@@ -1,25 +1,29 @@
-//! P1, P6, P8: reads that no majority confirmed. They may show an older state, and these states
-//! only:
+//! Checks promises P1, P6 and P8 on relaxed reads of registers, which no majority confirmed. Such a
+//! read may show an older state, but only within these rules:
 //!
-//! * the one state of the revision that the answer names, with values that a client wrote;
-//! * one that is not older than the revision that the client handed in, whichever master answers;
-//! * within a session, none older than what the session has read;
-//! * if the master does not call it old, none older than [`FRESH_WITHIN`];
-//! * never one from the future: a value is shown after its write began, and at a revision that its
-//!   entry can have.
+//! * The read shows exactly the state at the revision in its response, with values that a client
+//!   wrote.
+//! * The read is not older than the revision that the client requested, whichever master answers.
+//! * Within a session, the read is not older than the session's earlier reads.
+//! * Unless the master marks the read as stale, it lags by at most [`FRESH_WITHIN`].
+//! * The read never shows the future. A value only appears after its write began, and at a revision
+//!   that its log entry can have.
 //!
-//! Every register has one writer whose values rise, so older and newer compare.
+//! Every register has one writer whose values increase, so a larger value is always a newer one.
 
 use super::{Facts, Violation};
 use saltern_history::{Op, Operation, ReadMode};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// What was acknowledged this long before a read began is in every answer that is not called old:
-/// the lease of the slowest timing (two elections of 2.5 s), and a second for a machine that is
-/// busy between asking the truth and asking the lease.
+/// The maximum lag of a read that the master does not mark as stale. Such a read must include every
+/// write that was acknowledged this long before it began.
+///
+/// The value is the lease of the slowest timing profile (two elections of 2.5 s), plus one second
+/// that a busy machine may need between reading the state and checking the lease.
 pub const FRESH_WITHIN: Duration = Duration::from_secs(6);
 
+/// A successful read of all registers, with the fields of its `Op::ReadRegisters`.
 struct Read<'a> {
     operation: &'a Operation,
     mode: ReadMode,
@@ -28,59 +32,70 @@ struct Read<'a> {
     values: &'a BTreeMap<String, u64>,
 }
 
-pub(super) fn check(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
-    let writes = writes_of(facts);
-    let reads = reads_of(facts);
+/// Checks that no read of a register is older than its consistency level allows, or newer than is
+/// possible.
+pub(super) fn check(history: &Facts<'_>, violations: &mut BTreeSet<Violation>) {
+    let writes = writes_of(history);
+    let reads = reads_of(history);
     for (register, writes) in &writes {
-        let shown = Shown::of(register, writes, &reads);
+        let by_revision = Shown::of(register, writes, &reads);
         let acknowledged = Acknowledged::of(writes);
         for read in &reads {
             let value = read.values.get(*register).copied().unwrap_or_default();
-            let mut wrong = |cause: String| {
+            let mut report = |cause: String| {
                 let cause = format!("{value}, {cause}");
                 let at = super::place(read.operation);
-                found.insert(Violation::Register { register: (*register).to_owned(), at, cause });
+                violations.insert(Violation::Register {
+                    register: (*register).to_owned(),
+                    at,
+                    cause,
+                });
             };
 
-            let handed_in = shown.upto(read.at_least);
-            if value < handed_in {
-                wrong(format!(
-                    "and revision {}, which it handed in, has {handed_in}",
+            // The read must be as new as the revision that the client requested.
+            let value_at_requested = by_revision.upto(read.at_least);
+            if value < value_at_requested {
+                report(format!(
+                    "and revision {}, which it handed in, has {value_at_requested}",
                     read.at_least
                 ));
             }
 
+            // The read must match the revision that it reports, and show a value that was written.
             let revision = read.operation.revision;
-            let held = shown.upto(read.operation.revision);
-            if value < held {
-                wrong(format!("and revision {revision}, which it names, has {held}"));
+            let value_at_revision = by_revision.upto(read.operation.revision);
+            if value < value_at_revision {
+                report(format!("and revision {revision}, which it names, has {value_at_revision}"));
             }
             if value > 0 && !writes.contains_key(&value) {
-                wrong("which no client wrote".into());
+                report("which no client wrote".into());
             }
 
-            if let Some(missed) = acknowledged.missed(read).filter(|missed| value < *missed) {
+            // Unless it is marked as stale, the read must include all writes that are old enough.
+            if let Some(required) = acknowledged.missed(read).filter(|required| value < *required) {
                 let seconds = FRESH_WITHIN.as_secs();
-                wrong(format!(
-                    "and {missed} was acknowledged {seconds} s before it; it is not called old"
+                report(format!(
+                    "and {required} was acknowledged {seconds} s before it; it is not called old"
                 ));
             }
 
-            if let Some(early) = early(facts, writes, read, value) {
-                wrong(early);
+            // The read must not show a value from the future.
+            if let Some(reason) = early(history, writes, read, value) {
+                report(reason);
             }
         }
     }
 
-    check_sessions(&reads, found);
+    check_sessions(&reads, violations);
 }
 
-/// The writes of one register, by value: no two set the same one.
+/// The writes of one register, by the value written. No two writes have the same value.
 type Writes<'a> = BTreeMap<u64, &'a Operation>;
 
-fn writes_of<'a>(facts: &Facts<'a>) -> BTreeMap<&'a str, Writes<'a>> {
+/// Returns all writes of registers, whatever their outcome, by register name.
+fn writes_of<'a>(history: &Facts<'a>) -> BTreeMap<&'a str, Writes<'a>> {
     let mut writes: BTreeMap<&str, Writes<'_>> = BTreeMap::new();
-    for operation in facts.operations {
+    for operation in history.operations {
         if let Op::SetRegister { register, value } = &operation.op {
             writes.entry(register).or_default().insert(*value, operation);
         }
@@ -88,17 +103,18 @@ fn writes_of<'a>(facts: &Facts<'a>) -> BTreeMap<&'a str, Writes<'a>> {
     writes
 }
 
-fn reads_of<'a>(facts: &Facts<'a>) -> Vec<Read<'a>> {
+fn reads_of<'a>(history: &Facts<'a>) -> Vec<Read<'a>> {
     let read = |operation: &'a Operation| {
         let Op::ReadRegisters { mode, at_least, stale, values } = &operation.op else {
             return None;
         };
         Some(Read { operation, mode: *mode, at_least: *at_least, stale: *stale, values })
     };
-    facts.operations.iter().filter(|operation| operation.ok).filter_map(read).collect()
+    history.operations.iter().filter(|operation| operation.ok).filter_map(read).collect()
 }
 
-/// Sorts by the first, and replaces the second by the largest up to there.
+/// Sorts `(key, value)` pairs by key and replaces each value with the maximum of all values up to
+/// that pair.
 fn rising(mut pairs: Vec<(u64, u64)>) -> Vec<(u64, u64)> {
     pairs.sort_unstable();
     let mut largest = 0;
@@ -109,13 +125,16 @@ fn rising(mut pairs: Vec<(u64, u64)>) -> Vec<(u64, u64)> {
     pairs
 }
 
-/// The newest value among those whose first is in the part that the predicate holds for.
-fn newest(rising: &[(u64, u64)], within: impl Fn(u64) -> bool) -> Option<u64> {
-    let count = rising.partition_point(|(first, _)| within(*first));
-    count.checked_sub(1).map(|last| rising[last].1)
+/// Returns the largest value among the pairs whose key satisfies `is_in_range`, or `None` if no key
+/// does. `pairs` must come from [`running_max`], and the matching keys must form a prefix.
+fn newest(pairs: &[(u64, u64)], is_in_range: impl Fn(u64) -> bool) -> Option<u64> {
+    let count = pairs.partition_point(|(key, _)| is_in_range(*key));
+    count.checked_sub(1).map(|last| pairs[last].1)
 }
 
-/// What is known of a register at each revision: whatever was answered at it stands at or below it.
+/// The newest value that a register is known to have had at each revision, as sorted
+/// `(revision, value)` pairs. A response proves that its value was written at or before its
+/// revision.
 struct Shown(Vec<(u64, u64)>);
 
 impl Shown {
@@ -130,31 +149,37 @@ impl Shown {
         Self(rising(written.chain(read).filter(|(revision, _)| *revision > 0).collect()))
     }
 
-    /// The newest value that is known to stand at `revision`; 0 if nothing is.
+    /// Returns the newest value that is known to have been written at or before `revision`, or 0 if
+    /// there is none.
     fn upto(&self, revision: u64) -> u64 {
         newest(&self.0, |shown| shown <= revision).unwrap_or_default()
     }
 }
 
-/// When which value had been acknowledged.
+/// The newest acknowledged value of a register at each point in time, as sorted
+/// `(nanoseconds, value)` pairs.
 struct Acknowledged(Vec<(u64, u64)>);
 
 impl Acknowledged {
     fn of(writes: &Writes<'_>) -> Self {
-        let told = writes.iter().filter(|(_, write)| write.ok);
-        Self(rising(told.filter_map(|(value, write)| Some((write.ended()?, *value))).collect()))
+        let acknowledged = writes.iter().filter(|(_, write)| write.ok);
+        Self(rising(
+            acknowledged.filter_map(|(value, write)| Some((write.ended()?, *value))).collect(),
+        ))
     }
 
-    /// The newest value that a fresh answer has to show.
+    /// Returns the minimum value that `read` must show, given the writes that were acknowledged
+    /// long enough before it. Returns `None` if there were none or the read is marked as stale.
     fn missed(&self, read: &Read<'_>) -> Option<u64> {
-        let within = if read.mode == ReadMode::Consistent { Duration::ZERO } else { FRESH_WITHIN };
-        let since = read.operation.begun_ns.checked_sub(saltern_history::nanos(within))?;
-        newest(&self.0, |end| end < since).filter(|_| !read.stale)
+        let allowed_lag =
+            if read.mode == ReadMode::Consistent { Duration::ZERO } else { FRESH_WITHIN };
+        let cutoff = read.operation.begun_ns.checked_sub(saltern_history::nanos(allowed_lag))?;
+        newest(&self.0, |end| end < cutoff).filter(|_| !read.stale)
     }
 }
 
-/// Why `value` cannot have been there yet.
-fn early(facts: &Facts<'_>, writes: &Writes<'_>, read: &Read<'_>, value: u64) -> Option<String> {
+/// Returns the reason why `read` cannot have seen `value` yet, or `None` if it can have.
+fn early(history: &Facts<'_>, writes: &Writes<'_>, read: &Read<'_>, value: u64) -> Option<String> {
     let write = writes.get(&value)?;
     if write.is_refused() {
         return Some("whose write was refused".into());
@@ -163,21 +188,25 @@ fn early(facts: &Facts<'_>, writes: &Writes<'_>, read: &Read<'_>, value: u64) ->
         return Some("whose write began later".into());
     }
 
-    let above = facts.known.before(write.begun_ns);
+    // The write's log entry is newer than every revision that was known when the write began.
+    let known_before_write = history.known.before(write.begun_ns);
     let revision = read.operation.revision;
-    (revision > 0 && revision <= above)
-        .then(|| format!("at revision {revision}, and its write began when {above} was known"))
+    (revision > 0 && revision <= known_before_write).then(|| {
+        format!("at revision {revision}, and its write began when {known_before_write} was known")
+    })
 }
 
-/// A session never goes back, at whichever masters it reads.
-fn check_sessions(reads: &[Read<'_>], found: &mut BTreeSet<Violation>) {
+/// Checks that session reads respect the requested revision, and that a client's session never sees
+/// a register go back, whichever masters it reads from.
+fn check_sessions(reads: &[Read<'_>], violations: &mut BTreeSet<Violation>) {
+    // Group the values that were read by client and register.
     let mut sessions: BTreeMap<(&str, &str), Vec<(&Operation, u64)>> = BTreeMap::new();
     for read in reads.iter().filter(|read| read.mode == ReadMode::Session) {
         if read.operation.revision < read.at_least {
             let at = super::place(read.operation);
             let revision = read.operation.revision;
             let cause = format!("revision {revision}, and {} was handed in", read.at_least);
-            found.insert(Violation::Register { register: "all".into(), at, cause });
+            violations.insert(Violation::Register { register: "all".into(), at, cause });
         }
 
         for (register, value) in read.values {
@@ -188,6 +217,7 @@ fn check_sessions(reads: &[Read<'_>], found: &mut BTreeSet<Violation>) {
         }
     }
 
+    // Compare each read with the previous one, unless the two overlap.
     for ((_, register), mut reads) in sessions {
         reads.sort_by_key(|(operation, _)| operation.begun_ns);
         for pair in reads.windows(2) {
@@ -195,7 +225,7 @@ fn check_sessions(reads: &[Read<'_>], found: &mut BTreeSet<Violation>) {
             let (later, after) = pair[1];
             if after < before && earlier.ended().is_some_and(|end| end <= later.begun_ns) {
                 let cause = format!("{after}, and its session had read {before}");
-                found.insert(Violation::Register {
+                violations.insert(Violation::Register {
                     register: register.to_owned(),
                     at: super::place(later),
                     cause,

@@ -1,33 +1,37 @@
-//! P1, P8: registers, which are replicated settings. Consistent reads, writes and what every master
-//! holds at the end fit one order, register by register; a master never marks a consistent answer
-//! as stale.
+//! Checks promises P1 and P8 on registers, which are replicated settings. For each register, the
+//! writes, the consistent reads and the masters' final values must be linearizable. A master must
+//! never mark a consistent read as stale.
 //!
-//! What relaxed reads may show is in [`super::reads`].
+//! Relaxed reads are checked in [`super::reads`].
 
 use super::linear::{Action, Call, judge};
 use super::{Facts, Violation};
 use saltern_history::{Op, Operation, ReadMode};
 use std::collections::{BTreeMap, BTreeSet};
 
-pub(super) fn check(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
+/// Checks that the writes and consistent reads of each register are linearizable, and that all
+/// masters hold the same values at the end.
+pub(super) fn check(history: &Facts<'_>, violations: &mut BTreeSet<Violation>) {
+    // Collect the writes that may have taken effect, by register.
     let mut registers: BTreeMap<&str, Vec<Call<u64>>> = BTreeMap::new();
-    for operation in facts.operations.iter().filter(|operation| !operation.is_refused()) {
+    for operation in history.operations.iter().filter(|operation| !operation.is_refused()) {
         if let Op::SetRegister { register, value } = &operation.op {
             registers
                 .entry(register)
                 .or_default()
-                .push(facts.call(operation, Action::Write(*value)));
+                .push(history.call(operation, Action::Write(*value)));
         }
     }
 
-    let mut held: BTreeMap<&str, &BTreeMap<String, u64>> = BTreeMap::new();
+    // Collect the consistent reads and the masters' final reads.
+    let mut final_values: BTreeMap<&str, &BTreeMap<String, u64>> = BTreeMap::new();
     let mut reads: Vec<(&Operation, &BTreeMap<String, u64>)> = Vec::new();
-    for operation in facts.operations.iter().filter(|operation| operation.ok) {
+    for operation in history.operations.iter().filter(|operation| operation.ok) {
         if let Op::ReadRegisters { mode: ReadMode::Consistent, stale, values, .. } = &operation.op {
             reads.push((operation, values));
             if *stale {
                 let cause = "a consistent read was called old".to_owned();
-                found.insert(Violation::Register {
+                violations.insert(Violation::Register {
                     register: "all".into(),
                     at: super::place(operation),
                     cause,
@@ -35,18 +39,19 @@ pub(super) fn check(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
             }
         } else if let Op::FinalRegisters { values } = &operation.op {
             reads.push((operation, values));
-            held.insert(&operation.process, values);
+            final_values.insert(&operation.process, values);
         }
     }
 
     for (register, calls) in registers {
-        check_register(facts, register, calls, &reads, found);
+        check_register(history, register, calls, &reads, violations);
     }
 
-    super::agree("the registers", &held, found);
+    super::agree("the registers", &final_values, violations);
 }
 
-/// A register's value before the first write: the one value that was read and that no client wrote.
+/// Infers a register's value before the first write. This is the first value that was read but that
+/// no client wrote, or 0 if there is none.
 fn initial(
     register: &str,
     calls: &[Call<u64>],
@@ -57,34 +62,38 @@ fn initial(
     values.find(|value| !written.contains(&Action::Write(*value))).unwrap_or_default()
 }
 
+/// Checks that one register is linearizable. `calls` holds its writes, and `reads` holds the reads
+/// of all registers.
 fn check_register(
-    facts: &Facts<'_>,
+    history: &Facts<'_>,
     register: &str,
     mut calls: Vec<Call<u64>>,
     reads: &[(&Operation, &BTreeMap<String, u64>)],
-    found: &mut BTreeSet<Violation>,
+    violations: &mut BTreeSet<Violation>,
 ) {
-    let writes = calls.len();
-    let first = initial(register, &calls, reads);
+    let write_count = calls.len();
+    let first_value = initial(register, &calls, reads);
     for (operation, values) in reads {
         let value = values.get(register).copied().unwrap_or_default();
-        calls.push(facts.call(operation, Action::Read(vec![value])));
+        calls.push(history.call(operation, Action::Read(vec![value])));
     }
 
-    let judged = judge(&calls, first);
-    if let Some(cause) = judged.unknown {
-        found.insert(Violation::Unresolved(format!("the order of writes of {register}: {cause}")));
+    let result = judge(&calls, first_value);
+    if let Some(cause) = result.unknown {
+        violations
+            .insert(Violation::Unresolved(format!("the order of writes of {register}: {cause}")));
     }
 
-    for misfit in judged.misfits {
+    // The reads follow the writes in `calls`. Map each bad call back to its read.
+    for misfit in result.misfits {
         let Some((operation, values)) =
-            misfit.call.checked_sub(writes).and_then(|read| reads.get(read))
+            misfit.call.checked_sub(write_count).and_then(|read| reads.get(read))
         else {
             continue;
         };
 
         let cause = format!("{:?}, which may be {:?} only", values.get(register), misfit.may_be);
-        found.insert(Violation::Register {
+        violations.insert(Violation::Register {
             register: register.to_owned(),
             at: super::place(operation),
             cause,

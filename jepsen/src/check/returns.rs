@@ -1,6 +1,8 @@
-//! P4, P5: returns and states. Every targeted minion is in exactly one state, at any read and at
-//! the end, and at the end in a settled one that fits what happened to it; a return that was shown
-//! once is there at the end, with the same content, and it is the right one.
+//! Checks promises P4 and P5 on the returns of jobs.
+//!
+//! Every targeted minion must have exactly one status in every read of a job. At the end of the run
+//! that status must be final, and must fit what happened to the minion. A return must have the
+//! expected value. Once a read has shown a return, it must still be there unchanged at the end.
 
 use super::Violation;
 use super::jobs::{Asked, Jobs};
@@ -8,125 +10,139 @@ use saltern_history::JobSeen;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// How long a minion without any fault around it may take to be offered a job: the longest that one
-/// takes to leave a master that stands still (20 s), and half as much for a busy machine.
+/// The maximum time until a minion that no fault affects is offered a job. A minion needs at most
+/// 20 s to leave a frozen master, and half as much again is margin for a busy machine.
 const OFFERED_WITHIN: Duration = Duration::from_secs(30);
 
-pub(super) fn check(jobs: &Jobs<'_>, found: &mut BTreeSet<Violation>) {
+/// Checks the returns and statuses of all jobs, both in the masters' final data and in the reads
+/// during the run.
+pub(super) fn check(jobs: &Jobs<'_>, violations: &mut BTreeSet<Violation>) {
     for (jid, masters) in &jobs.held {
-        for (master, seen) in masters {
-            if let Some(seen) = seen {
-                jobs.check_settled(jid, master, seen, found);
+        for (master, job) in masters {
+            if let Some(job) = job {
+                jobs.check_settled(jid, master, job, violations);
             }
         }
     }
-    jobs.check_shown(found);
+    jobs.check_shown(violations);
 }
 
 impl Jobs<'_> {
-    /// Every targeted minion of a job has one settled state at the end, which fits what happened.
+    /// Checks one job as `master` holds it at the end of the run. The job must be done, and every
+    /// targeted minion must have one final status that fits what happened.
     fn check_settled(
         &self,
         jid: &str,
         master: &str,
-        seen: &JobSeen,
-        found: &mut BTreeSet<Violation>,
+        job: &JobSeen,
+        violations: &mut BTreeSet<Violation>,
     ) {
-        let Some(asked) = self.asked.get(seen.token.as_str()) else {
-            found.insert(Violation::StartedUnasked {
-                token: seen.token.clone(),
+        let Some(submission) = self.asked.get(job.token.as_str()) else {
+            violations.insert(Violation::StartedUnasked {
+                token: job.token.clone(),
                 minion: format!("job {jid}"),
             });
             return;
         };
 
-        self.check_states(jid, master, seen, asked, found);
-        if !seen.done {
-            wrong(found, jid, "all minions", master, "the job is open at the end");
+        self.check_states(jid, master, job, submission, violations);
+        if !job.done {
+            wrong(violations, jid, "all minions", master, "the job is open at the end");
         }
 
-        for (minion, state) in &seen.missing {
-            let times = self
+        // A minion without a return must have expired. That is only right if it never started the
+        // job and a fault kept it away.
+        for (minion, state) in &job.missing {
+            let start_count = self
                 .started
-                .get(&(seen.token.as_str(), minion.as_str()))
+                .get(&(job.token.as_str(), minion.as_str()))
                 .copied()
                 .unwrap_or_default();
 
             match state.as_str() {
-                "expired" if times > 0 => {
+                "expired" if start_count > 0 => {
                     wrong(
-                        found,
+                        violations,
                         jid,
                         minion,
                         master,
                         "it started the job and has no outcome: expired",
                     );
                 }
-                "expired" => self.check_expired(jid, minion, master, asked, found),
-                other => {
-                    wrong(found, jid, minion, master, &format!("no outcome at the end: {other}"))
-                }
+                "expired" => self.check_expired(jid, minion, master, submission, violations),
+                other => wrong(
+                    violations,
+                    jid,
+                    minion,
+                    master,
+                    &format!("no outcome at the end: {other}"),
+                ),
             }
         }
     }
 
-    /// A job expires only for whom faults kept away from it: a minion that had time enough without
-    /// any is offered it.
+    /// Checks that faults explain why a job expired for `minion`. A minion that had a long enough
+    /// period without faults must have been offered the job.
     fn check_expired(
         &self,
         jid: &str,
         minion: &str,
         at: &str,
-        asked: &Asked<'_>,
-        found: &mut BTreeSet<Violation>,
+        submission: &Asked<'_>,
+        violations: &mut BTreeSet<Violation>,
     ) {
-        let begun_ns = asked.operation.begun_ns;
-        let since_ns = asked.operation.ended().unwrap_or(begun_ns);
-        let until_ns = begun_ns.saturating_add(asked.job.ttl_ms.saturating_mul(1_000_000));
-        let calm = self.reach.calm(minion, since_ns, until_ns);
-        if calm >= OFFERED_WITHIN {
+        let begun_ns = submission.operation.begun_ns;
+        let since_ns = submission.operation.ended().unwrap_or(begun_ns);
+        let until_ns = begun_ns.saturating_add(submission.job.ttl_ms.saturating_mul(1_000_000));
+        let fault_free = self.reach.calm(minion, since_ns, until_ns);
+        if fault_free >= OFFERED_WITHIN {
             let cause =
-                format!("expired, and nothing kept it from the job for {} s", calm.as_secs());
-            wrong(found, jid, minion, at, &cause);
+                format!("expired, and nothing kept it from the job for {} s", fault_free.as_secs());
+            wrong(violations, jid, minion, at, &cause);
         }
     }
 
-    /// Every targeted minion is in exactly one state; what has returned is right.
+    /// Checks that an observed `job` has the submitted targets, that each target has exactly one
+    /// status, and that each return is correct. `at` describes the read.
     fn check_states(
         &self,
         jid: &str,
         at: &str,
-        seen: &JobSeen,
-        asked: &Asked<'_>,
-        found: &mut BTreeSet<Violation>,
+        job: &JobSeen,
+        submission: &Asked<'_>,
+        violations: &mut BTreeSet<Violation>,
     ) {
-        if seen.minions != asked.job.minions {
+        if job.minions != submission.job.minions {
             wrong(
-                found,
+                violations,
                 jid,
                 "all minions",
                 at,
-                &format!("it is for {:?}, not as asked", seen.minions),
+                &format!("it is for {:?}, not as asked", job.minions),
             );
         }
 
-        let mut times: BTreeMap<&String, u32> =
-            asked.job.minions.iter().map(|minion| (minion, 0)).collect();
-        for minion in seen.returns.keys().chain(seen.missing.iter().map(|(minion, _)| minion)) {
-            *times.entry(minion).or_insert(0) += 1;
+        // Count how often each minion appears among the returns and the missing minions.
+        let mut status_counts: BTreeMap<&String, u32> =
+            submission.job.minions.iter().map(|minion| (minion, 0)).collect();
+        for minion in job.returns.keys().chain(job.missing.iter().map(|(minion, _)| minion)) {
+            *status_counts.entry(minion).or_insert(0) += 1;
         }
 
-        for (minion, count) in times {
-            if count != 1 || !asked.job.minions.contains(minion) {
-                wrong(found, jid, minion, at, &format!("it is in {count} states"));
+        for (minion, count) in status_counts {
+            if count != 1 || !submission.job.minions.contains(minion) {
+                wrong(violations, jid, minion, at, &format!("it is in {count} states"));
             }
         }
 
-        for (minion, (state, digest)) in &seen.returns {
-            self.check_return(jid, at, minion, (state, digest), seen, asked, found);
+        for (minion, (state, digest)) in &job.returns {
+            self.check_return(jid, at, minion, (state, digest), job, submission, violations);
         }
     }
 
+    /// Checks one minion's return, given as its status and the digest of its value. A normal return
+    /// must have the expected value and, unless the job is pure, a start record on the minion's
+    /// disk. Only a fault on the minion excuses an interrupted or failed job.
     #[expect(clippy::too_many_arguments, reason = "one return is named by all of them")]
     fn check_return(
         &self,
@@ -134,49 +150,54 @@ impl Jobs<'_> {
         at: &str,
         minion: &str,
         (state, digest): (&str, &str),
-        seen: &JobSeen,
-        asked: &Asked<'_>,
-        found: &mut BTreeSet<Violation>,
+        job: &JobSeen,
+        submission: &Asked<'_>,
+        violations: &mut BTreeSet<Violation>,
     ) {
-        let started = self.started.get(&(seen.token.as_str(), minion)).copied().unwrap_or_default();
-        let hurt = self.facts.was_hurt_after(minion, asked.operation.begun_ns);
+        let start_count =
+            self.started.get(&(job.token.as_str(), minion)).copied().unwrap_or_default();
+        let had_fault = self.facts.was_hurt_after(minion, submission.operation.begun_ns);
         match state {
-            "returned" if *digest != asked.job.expect => {
-                wrong(found, jid, minion, at, "it returned something else")
+            "returned" if *digest != submission.job.expect => {
+                wrong(violations, jid, minion, at, "it returned something else")
             }
-            "returned" if !asked.job.pure && started == 0 => {
-                wrong(found, jid, minion, at, "it returned and its disk shows no start");
+            "returned" if !submission.job.pure && start_count == 0 => {
+                wrong(violations, jid, minion, at, "it returned and its disk shows no start");
             }
             "returned" => {}
-            "interrupted" | "failed" if hurt => {}
-            other => wrong(found, jid, minion, at, &format!("{other}, and nothing struck it")),
+            "interrupted" | "failed" if had_fault => {}
+            other => wrong(violations, jid, minion, at, &format!("{other}, and nothing struck it")),
         }
     }
 
-    /// What a consistent read shows is as it must be, and is not gone or other later.
-    fn check_shown(&self, found: &mut BTreeSet<Violation>) {
-        for (operation, jid, seen, asked) in self.reads() {
-            let (Some(seen), at) = (seen, super::place(operation)) else { continue };
-            self.check_states(jid, &at, seen, asked, found);
+    /// Checks each consistent read of a job. Its statuses must be valid, and each return that it
+    /// shows must still be there unchanged at the end of the run.
+    fn check_shown(&self, violations: &mut BTreeSet<Violation>) {
+        for (operation, jid, job, submission) in self.reads() {
+            let at = super::place(operation);
+            let Some(job) = job else { continue };
+            self.check_states(jid, &at, job, submission, violations);
 
-            let last =
+            let final_job =
                 self.held.get(jid).and_then(|masters| masters.values().copied().flatten().next());
-            for (minion, shown) in &seen.returns {
-                let kept = last.and_then(|last| last.returns.get(minion));
-                if kept != Some(shown) {
-                    let cause =
-                        format!("the return was {shown:?} at {at}, and is {kept:?} at the end");
-                    wrong(found, jid, minion, "the end", &cause);
+            for (minion, shown) in &job.returns {
+                let final_return = final_job.and_then(|final_job| final_job.returns.get(minion));
+                if final_return != Some(shown) {
+                    let cause = format!(
+                        "the return was {shown:?} at {at}, and is {final_return:?} at the end"
+                    );
+                    wrong(violations, jid, minion, "the end", &cause);
                 }
             }
         }
     }
 }
 
-fn wrong(found: &mut BTreeSet<Violation>, jid: &str, minion: &str, at: &str, cause: &str) {
+/// Adds a violation about the outcome of the job `jid` on `minion`.
+fn wrong(violations: &mut BTreeSet<Violation>, jid: &str, minion: &str, at: &str, cause: &str) {
     let jid = jid.to_owned();
     let minion = minion.to_owned();
     let at = at.to_owned();
     let cause = cause.to_owned();
-    found.insert(Violation::Outcome { jid, minion, at, cause });
+    violations.insert(Violation::Outcome { jid, minion, at, cause });
 }

@@ -1,23 +1,24 @@
-//! P8: revisions rise with real time. What begins after something was acknowledged stands behind it
-//! in the log.
+//! Checks promise P8: revisions increase with real time. An operation that begins after another one
+//! was acknowledged must come later in the log.
 
 use super::{Facts, Violation};
 use saltern_history::{Op, Operation, ReadMode};
 use std::collections::BTreeSet;
 
-/// The newest revision that any client had heard of, at each moment. Every answer's revision is
-/// committed, and a later write's entry stands above everything that is.
+/// The newest revision that any client had seen, at each point in time. The revision in a response
+/// is always committed, so the log entry of any later write must be newer.
 #[derive(Debug, Default)]
 pub(super) struct Known {
-    /// Ends of operations, rising, with the newest revision up to then.
+    /// The end times of operations in ascending order, each with the newest revision seen up to
+    /// then.
     ends: Vec<(u64, u64)>,
 }
 
 impl Known {
     pub(super) fn of(operations: &[Operation]) -> Self {
-        let heard = operations.iter().filter(|operation| operation.ok && operation.revision > 0);
+        let answered = operations.iter().filter(|operation| operation.ok && operation.revision > 0);
         let mut ends: Vec<(u64, u64)> =
-            heard.filter_map(|heard| Some((heard.ended()?, heard.revision))).collect();
+            answered.filter_map(|answered| Some((answered.ended()?, answered.revision))).collect();
         ends.sort_unstable();
         let mut newest = 0;
         for (_, revision) in &mut ends {
@@ -27,43 +28,55 @@ impl Known {
         Self { ends }
     }
 
-    /// The newest revision of what had ended before `at_ns`; 0 if nothing had.
+    /// Returns the newest revision among the operations that ended before `at_ns`, or 0 if there
+    /// were none.
     pub(super) fn before(&self, at_ns: u64) -> u64 {
-        let over = self.ends.partition_point(|(end, _)| *end < at_ns);
-        over.checked_sub(1).map_or(0, |last| self.ends[last].1)
+        let ended_count = self.ends.partition_point(|(end, _)| *end < at_ns);
+        ended_count.checked_sub(1).map_or(0, |last| self.ends[last].1)
     }
 }
 
-/// Writes and consistent reads answer with a revision that is not older than what was known when
-/// they began.
-pub(super) fn check(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
-    let told = |operation: &Operation| {
+/// Checks that no write or consistent read reports a revision older than that of an operation that
+/// ended before it began.
+pub(super) fn check(history: &Facts<'_>, violations: &mut BTreeSet<Violation>) {
+    let describe = |operation: &Operation| {
         let what = serde_json::to_string(&operation.op).unwrap_or_default();
         let what: String = what.chars().take(120).collect();
         format!("{what} at revision {}", operation.revision)
     };
-    let counts = |operation: &&Operation| counts(operation);
-    let mut begun: Vec<&Operation> = facts.operations.iter().filter(counts).collect();
+
+    let mut begun: Vec<&Operation> =
+        history.operations.iter().filter(|operation| counts(operation)).collect();
     let mut ended = begun.clone();
     begun.sort_by_key(|operation| operation.begun_ns);
     ended.sort_by_key(|operation| operation.ended_ns);
 
+    // Visit the operations by start time. Track the one with the newest revision among those that
+    // have already ended.
     let mut ended = ended.into_iter().peekable();
     let mut newest: Option<&Operation> = None;
     for operation in begun {
-        while let Some(over) =
-            ended.next_if(|over| over.ended().is_some_and(|end| end < operation.begun_ns))
+        while let Some(finished) =
+            ended.next_if(|next| next.ended().is_some_and(|end| end < operation.begun_ns))
         {
-            newest = newest.filter(|newest| newest.revision >= over.revision).or(Some(over));
+            if newest.is_none_or(|newest| newest.revision < finished.revision) {
+                newest = Some(finished);
+            }
         }
 
         if let Some(newest) = newest.filter(|newest| newest.revision > operation.revision) {
-            found.insert(Violation::OutOfOrder { earlier: told(newest), later: told(operation) });
+            violations.insert(Violation::OutOfOrder {
+                earlier: describe(newest),
+                later: describe(operation),
+            });
         }
     }
 }
 
-/// Whether an answer's revision has to be the newest. A relaxed read may show an older state.
+/// Returns whether `operation` reported a revision that must be up to date. This excludes relaxed
+/// reads, which may show an older state, as well as sends to the mine and operations that are not
+/// client requests.
+#[expect(clippy::wildcard_enum_match_arm, reason = "`Op` itself classifies all other operations")]
 fn counts(operation: &Operation) -> bool {
     let relaxed = match &operation.op {
         Op::ReadMine { consistent, .. } => !consistent,

@@ -1,11 +1,12 @@
-//! P1, P10: authentication follows decisions. A master with contact to a majority takes a minion
-//! for accepted if, and only if, its key is accepted in an order that fits every acknowledged
-//! decision: no session after an acknowledged reject or delete, and a session after an acknowledged
-//! accept.
+//! Checks promises P1 and P10: authentication follows the decisions on keys.
 //!
-//! A master that was cut off may let in the minions that it last knew as accepted, and says so;
-//! those answers are not held against decisions, but a minion whose key no client ever tried to
-//! accept gets in nowhere.
+//! Authentications at a master that is in contact with a majority must be linearizable with the
+//! decisions. The minion is refused after an acknowledged reject or delete, and admitted after an
+//! acknowledged accept.
+//!
+//! A master that is cut off may admit the minions that it last knew as accepted, and it reports
+//! that it is cut off. Its answers are not compared with the decisions. Even so, no master may
+//! admit a minion whose key no client ever tried to accept.
 
 use super::keys::{Stand, decisions_of};
 use super::linear::{Action, Call, judge};
@@ -13,57 +14,67 @@ use super::{Facts, Violation};
 use saltern_history::{Op, Operation};
 use std::collections::{BTreeMap, BTreeSet};
 
-pub(super) fn check(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
-    // What is unresolved about decisions is said once, where they are judged themselves.
-    let decisions = decisions_of(facts, &mut BTreeSet::new());
-    let mut asked: BTreeMap<&str, Vec<(&Operation, bool, bool)>> = BTreeMap::new();
-    for operation in facts.operations.iter().filter(|operation| operation.ok) {
-        if let Op::Authenticate { minion, apart, accepted, .. } = &operation.op {
-            asked.entry(minion).or_default().push((operation, *apart, *accepted));
+/// Checks that masters admitted and refused minions in accordance with the decisions on their keys.
+pub(super) fn check(history: &Facts<'_>, violations: &mut BTreeSet<Violation>) {
+    // Discard the violations about unresolved decisions, because the `keys` checker reports them.
+    let decisions = decisions_of(history, &mut BTreeSet::new());
+
+    // Group the authentications by minion as (operation, master was cut off, minion was admitted).
+    let mut attempts: BTreeMap<&str, Vec<(&Operation, bool, bool)>> = BTreeMap::new();
+    for operation in history.operations.iter().filter(|operation| operation.ok) {
+        if let Op::Authenticate { minion, apart: cut_off, accepted, .. } = &operation.op {
+            attempts.entry(minion).or_default().push((operation, *cut_off, *accepted));
         }
     }
 
-    for (minion, asked) in asked {
+    for (minion, attempts) in attempts {
         let mut calls: Vec<Call<Stand>> = decisions.get(minion).cloned().unwrap_or_default();
-        let ever = calls.iter().any(|call| call.action == Action::Write(Stand::Accepted));
-        let writes = calls.len();
-        for (operation, ..) in asked.iter().filter(|(_, _, accepted)| *accepted && !ever) {
+        let was_ever_accepted =
+            calls.iter().any(|call| call.action == Action::Write(Stand::Accepted));
+        let write_count = calls.len();
+
+        // No master, even a cut-off one, may admit a minion that was never accepted.
+        for (operation, ..) in
+            attempts.iter().filter(|(_, _, accepted)| *accepted && !was_ever_accepted)
+        {
             let cause = "was let in, but its key was never accepted".to_owned();
-            found.insert(violation(minion, operation, cause));
+            violations.insert(violation(minion, operation, cause));
         }
 
-        let fresh: Vec<_> = asked.into_iter().filter(|(_, apart, _)| !apart).collect();
-        for (operation, _, accepted) in &fresh {
-            let found =
+        // Treat each authentication at a master with a quorum as a read of the key's state.
+        let with_quorum: Vec<_> = attempts.into_iter().filter(|(_, cut_off, _)| !cut_off).collect();
+        for (operation, _, accepted) in &with_quorum {
+            let possible_states =
                 if *accepted { vec![Stand::Accepted] } else { vec![Stand::Open, Stand::Rejected] };
 
-            // The master tells no revision with it.
+            // An authentication reports no revision, so use the widest bounds.
             calls.push(Call {
                 above: 0,
                 upto: u64::MAX,
-                ..facts.call(operation, Action::Read(found))
+                ..history.call(operation, Action::Read(possible_states))
             });
         }
 
-        let judged = judge(&calls, Stand::Open);
-        if let Some(cause) = judged.unknown {
-            found.insert(Violation::Unresolved(format!(
+        let result = judge(&calls, Stand::Open);
+        if let Some(cause) = result.unknown {
+            violations.insert(Violation::Unresolved(format!(
                 "the order of authentications of {minion}: {cause}"
             )));
         }
 
-        for misfit in judged.misfits {
+        // The reads follow the writes in `calls`. Map each bad call back to its authentication.
+        for misfit in result.misfits {
             let Some((operation, _, accepted)) =
-                misfit.call.checked_sub(writes).and_then(|read| fresh.get(read))
+                misfit.call.checked_sub(write_count).and_then(|read| with_quorum.get(read))
             else {
                 continue;
             };
 
-            let was = if *accepted { "was let in" } else { "was turned away" };
-            found.insert(violation(
+            let action_text = if *accepted { "was let in" } else { "was turned away" };
+            violations.insert(violation(
                 minion,
                 operation,
-                format!("{was}, and its key may be {:?} only", misfit.may_be),
+                format!("{action_text}, and its key may be {:?} only", misfit.may_be),
             ));
         }
     }

@@ -1,52 +1,56 @@
-//! The run itself: whether it showed what it had to, and whether every process came up again.
+//! Checks the run itself. It must have exercised enough to be meaningful, and every process must
+//! have come up again after its faults.
 
 use super::{Facts, Violation};
 use saltern_history::{Op, Operation};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Part of the operations of each phase, and of each kind, in percent, that must have been carried
-/// out for the run to say anything.
+/// The minimum percentage of successful operations in each phase and of each kind. Below it a run
+/// proves too little.
 const CARRIED_OUT_PERCENT_MIN: usize = 30;
 
-/// What a run asks for before it ends a phase: a little more, because operations that are still
-/// under way may fail.
+/// The percentage of successful operations that a run waits for before it ends a phase. It is
+/// slightly above the minimum, because operations in flight may still fail.
 const CARRIED_OUT_PERCENT_AIM: usize = CARRIED_OUT_PERCENT_MIN + 3;
 
-/// Operations of one kind from which on their part says something: of fewer, one fault may have hit
-/// most.
+/// The minimum number of operations of one kind for their success rate to be checked. With fewer, a
+/// single fault may have hit most of them.
 const KIND_MIN: usize = 20;
 
-pub(super) fn check(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
-    check_phases(facts.operations, CARRIED_OUT_PERCENT_MIN, found);
-    check_kinds(facts.operations, CARRIED_OUT_PERCENT_MIN, found);
+/// Checks that enough operations succeeded, that faults were injected and took effect, that every
+/// restarted process came up, and that at least two masters were read at the end.
+pub(super) fn check(history: &Facts<'_>, violations: &mut BTreeSet<Violation>) {
+    check_phases(history.operations, CARRIED_OUT_PERCENT_MIN, violations);
+    check_kinds(history.operations, CARRIED_OUT_PERCENT_MIN, violations);
 
-    let mut strikes = 0;
-    for operation in facts.operations {
+    let mut fault_count = 0;
+    for operation in history.operations {
         if let Op::Restart { member, cause: Some(cause) } = &operation.op {
-            found.insert(Violation::NotUp { member: member.clone(), cause: cause.clone() });
+            violations.insert(Violation::NotUp { member: member.clone(), cause: cause.clone() });
         } else if let Op::Strike { strike, .. } = &operation.op {
-            strikes += 1;
+            fault_count += 1;
             if !operation.ok {
-                found.insert(Violation::Empty(format!(
+                violations.insert(Violation::Empty(format!(
                     "the fault {strike:?} was asked for and never happened"
                 )));
             }
         }
     }
 
-    if strikes == 0 {
-        found.insert(Violation::Empty("nothing was struck".into()));
+    if fault_count == 0 {
+        violations.insert(Violation::Empty("nothing was struck".into()));
     }
 
-    if facts.masters.len() < 2 {
-        found.insert(Violation::Empty(format!(
+    if history.masters.len() < 2 {
+        violations.insert(Violation::Empty(format!(
             "{} masters were read at the end",
-            facts.masters.len()
+            history.masters.len()
         )));
     }
 }
 
-/// Clients' operations by phase: the phase's name, those carried out, all.
+/// Counts the client requests in each phase of the run. Returns tuples of the phase's name, the
+/// number of successful requests and the total number.
 pub fn phases(operations: &[Operation]) -> Vec<(String, usize, usize)> {
     let mut phases: Vec<(u64, String, usize, usize)> = Vec::new();
     for operation in operations {
@@ -55,54 +59,63 @@ pub fn phases(operations: &[Operation]) -> Vec<(String, usize, usize)> {
         }
     }
 
+    // A request belongs to the last phase that began before it.
     for operation in operations.iter().filter(|operation| operation.op.is_of_a_client()) {
-        if let Some((_, _, done, all)) =
+        if let Some((_, _, succeeded, total)) =
             phases.iter_mut().rev().find(|(begun, ..)| *begun <= operation.begun_ns)
         {
-            *done += usize::from(operation.ok);
-            *all += 1;
+            *succeeded += usize::from(operation.ok);
+            *total += 1;
         }
     }
 
-    phases.into_iter().map(|(_, phase, done, all)| (phase, done, all)).collect()
+    phases.into_iter().map(|(_, phase, succeeded, total)| (phase, succeeded, total)).collect()
 }
 
-/// Whether enough of the operations so far were carried out, in each phase and of each kind.
+/// Returns whether enough of the client requests so far have succeeded, in each phase and of each
+/// kind.
 pub fn shows_enough(operations: &[Operation]) -> bool {
-    let mut found = BTreeSet::new();
-    check_phases(operations, CARRIED_OUT_PERCENT_AIM, &mut found);
-    check_kinds(operations, CARRIED_OUT_PERCENT_AIM, &mut found);
-    found.is_empty()
+    let mut violations = BTreeSet::new();
+    check_phases(operations, CARRIED_OUT_PERCENT_AIM, &mut violations);
+    check_kinds(operations, CARRIED_OUT_PERCENT_AIM, &mut violations);
+    violations.is_empty()
 }
 
-fn check_phases(operations: &[Operation], percent_min: usize, found: &mut BTreeSet<Violation>) {
+/// Checks that there is a phase, and that each phase has requests of which at least `percent_min`
+/// percent succeeded.
+fn check_phases(
+    operations: &[Operation],
+    percent_min: usize,
+    violations: &mut BTreeSet<Violation>,
+) {
     let phases = phases(operations);
     if phases.is_empty() {
-        found.insert(Violation::Empty("there is no phase".into()));
+        violations.insert(Violation::Empty("there is no phase".into()));
     }
 
-    for (phase, done, all) in phases {
-        if done * 100 < all * percent_min || all == 0 {
-            found.insert(Violation::Empty(format!(
-                "{done} of {all} operations were carried out in the phase {phase}"
+    for (phase, succeeded, total) in phases {
+        if succeeded * 100 < total * percent_min || total == 0 {
+            violations.insert(Violation::Empty(format!(
+                "{succeeded} of {total} operations were carried out in the phase {phase}"
             )));
         }
     }
 }
 
-/// Each kind for itself: the clients that are busiest would hide that another kind was never
-/// carried out.
-fn check_kinds(operations: &[Operation], percent_min: usize, found: &mut BTreeSet<Violation>) {
+/// Checks that at least `percent_min` percent of the requests of each kind succeeded. In a total,
+/// the busiest clients would hide a kind that never succeeds.
+fn check_kinds(operations: &[Operation], percent_min: usize, violations: &mut BTreeSet<Violation>) {
     let mut kinds: BTreeMap<String, (usize, usize)> = BTreeMap::new();
     for operation in operations.iter().filter(|operation| operation.op.is_of_a_client()) {
-        let (done, all) = kinds.entry(operation.op.name()).or_default();
-        (*done, *all) = (*done + usize::from(operation.ok), *all + 1);
+        let (succeeded, total) = kinds.entry(operation.op.name()).or_default();
+        *succeeded += usize::from(operation.ok);
+        *total += 1;
     }
 
-    for (kind, (done, all)) in kinds {
-        if all >= KIND_MIN && done * 100 < all * percent_min {
-            found.insert(Violation::Empty(format!(
-                "{done} of {all} operations of the kind {kind} were carried out"
+    for (kind, (succeeded, total)) in kinds {
+        if total >= KIND_MIN && succeeded * 100 < total * percent_min {
+            violations.insert(Violation::Empty(format!(
+                "{succeeded} of {total} operations of the kind {kind} were carried out"
             )));
         }
     }
@@ -125,7 +138,8 @@ mod tests {
         }
     }
 
-    /// A thousand registers were written, and of thirty reads of keys so many were answered.
+    /// Returns a history with a thousand successful writes and thirty reads of the keys, of which
+    /// `answered` succeed.
     fn history(answered: u64) -> Vec<Operation> {
         let strike =
             Op::Strike { strike: "kill m1".into(), victims: BTreeSet::from(["m1".into()]) };

@@ -1,52 +1,59 @@
-//! P1, P8: the set of keys. A minion that was told its key's status finds the key in every
-//! consistent read that begins later, and on every master at the end; all reads and enrolments fit
-//! one order. What is missing at the end is named by its shape, because the causes differ: a lost
-//! prefix (an old copy came back), a lost middle, a lost end, or a loss on one node only.
+//! Checks promises P1 and P8 on the set of minion keys, which enrolments add to.
+//!
+//! Once a minion has been told its key's status, the key must appear in every consistent read that
+//! begins later, and on every master at the end. All reads and enrolments must be linearizable.
+//!
+//! Keys that are missing at the end are reported with their pattern, because the patterns have
+//! different causes: a lost prefix (an old copy came back), a lost middle, a lost end, or a loss on
+//! only one master.
 
 use super::{Facts, Violation};
 use saltern_history::{Op, Operation};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Missing elements that are named; the rest are counted.
+/// The maximum number of missing elements that a violation names. The rest are only counted.
 const NAMED_MAX: usize = 5;
 
-/// When something was added.
+/// The time span of an operation that added one element to a set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Added {
-    /// The beginning.
+    /// The start time, in nanoseconds.
     pub begun_ns: u64,
-    /// The end; nothing if the outcome is unknown.
+    /// The end time in nanoseconds, or `None` if the outcome is unknown.
     pub ended_ns: Option<u64>,
 }
 
-/// What a read of a set that only grows found.
+/// One read of a grow-only set, with its time span and its result.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Found {
-    /// The beginning.
+    /// The start time, in nanoseconds.
     pub begun_ns: u64,
-    /// The end.
+    /// The end time, in nanoseconds.
     pub ended_ns: u64,
-    /// For each element whether it was there.
+    /// Whether the read contained each element, by the element's index.
     pub has: Vec<bool>,
 }
 
-/// What is wrong with a read.
+/// A way in which a read of a grow-only set violates linearizability. The fields are indexes of
+/// elements.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Flaw {
-    /// It lacks an element that was acknowledged before it began.
+    /// The read lacks an element that was acknowledged before the read began.
     Lost(usize),
-    /// It shows an element that no client had begun to add.
+    /// The read contains an element that no client had begun to add.
     Early(usize),
-    /// It lacks an element that an earlier read showed.
+    /// The read lacks an element that an earlier read contained.
     Gone(usize),
-    /// It shows the second element and not the first, which was acknowledged before the second was
-    /// begun.
+    /// The read contains the second element but not the first, although the first was acknowledged
+    /// before the addition of the second began.
     Skipped(usize, usize),
-    /// It lacks an element that another read shows, which lacks one that this read shows.
+    /// The read lacks this element, which another read contains, while that other read lacks an
+    /// element of this one.
     Crossed(usize),
 }
 
 impl Flaw {
+    /// Returns the index of the element that is wrongly missing or present.
     fn element(self) -> usize {
         match self {
             Self::Lost(element)
@@ -57,6 +64,7 @@ impl Flaw {
         }
     }
 
+    /// Returns the phrase that describes this anomaly in a violation message.
     fn words(self) -> &'static str {
         match self {
             Self::Lost(_) => "acknowledged before",
@@ -68,39 +76,43 @@ impl Flaw {
     }
 }
 
-/// Everything that is wrong with reads of a set that only grows and begins empty: with the number
-/// of the read. Nothing is wrong if, and only if, additions and reads fit one order that agrees
-/// with real time.
+/// Checks the reads of a grow-only set that starts empty, and returns each anomaly with the index
+/// of its read. The result is empty if and only if the additions and reads are linearizable.
 pub fn judge(added: &[Added], reads: &[Found]) -> BTreeSet<(usize, Flaw)> {
-    let mut flaws = BTreeSet::new();
+    let mut anomalies = BTreeSet::new();
     for (number, read) in reads.iter().enumerate() {
         let has = |element: &usize| read.has[*element];
+
+        // Compare the read with the time span of each addition.
         for (element, added) in added.iter().enumerate() {
             if !read.has[element] && added.ended_ns.is_some_and(|end| end < read.begun_ns) {
-                flaws.insert((number, Flaw::Lost(element)));
+                anomalies.insert((number, Flaw::Lost(element)));
             }
             if read.has[element] && added.begun_ns > read.ended_ns {
-                flaws.insert((number, Flaw::Early(element)));
+                anomalies.insert((number, Flaw::Early(element)));
             }
         }
 
+        // Compare the earliest acknowledged element that is missing with the latest begun element
+        // that is present.
         let end = |element: &usize| added[*element].ended_ns.unwrap_or(u64::MAX);
-        let lacking = (0..added.len()).filter(|element| !has(element)).min_by_key(end);
+        let missing = (0..added.len()).filter(|element| !has(element)).min_by_key(end);
         let newest = (0..added.len()).filter(has).max_by_key(|element| added[*element].begun_ns);
-        if let (Some(lacking), Some(newest)) = (lacking, newest)
-            && end(&lacking) < added[newest].begun_ns
+        if let (Some(missing), Some(newest)) = (missing, newest)
+            && end(&missing) < added[newest].begun_ns
         {
-            flaws.insert((number, Flaw::Skipped(lacking, newest)));
+            anomalies.insert((number, Flaw::Skipped(missing, newest)));
         }
     }
 
-    check_chain(reads, &mut flaws);
-    check_time(reads, &mut flaws);
-    flaws
+    check_chain(reads, &mut anomalies);
+    check_time(reads, &mut anomalies);
+    anomalies
 }
 
-/// Of any two reads one shows all that the other one shows.
-fn check_chain(reads: &[Found], flaws: &mut BTreeSet<(usize, Flaw)>) {
+/// Checks that of any two reads, one contains all elements of the other. Comparing neighbours in
+/// order of size is enough.
+fn check_chain(reads: &[Found], anomalies: &mut BTreeSet<(usize, Flaw)>) {
     let mut by_size: Vec<usize> = (0..reads.len()).collect();
     by_size.sort_by_key(|read| reads[*read].has.iter().filter(|has| **has).count());
 
@@ -110,13 +122,13 @@ fn check_chain(reads: &[Found], flaws: &mut BTreeSet<(usize, Flaw)>) {
         if let Some(element) =
             (0..small.has.len()).find(|element| small.has[*element] && !large.has[*element])
         {
-            flaws.insert((pair[1], Flaw::Crossed(element)));
+            anomalies.insert((pair[1], Flaw::Crossed(element)));
         }
     }
 }
 
-/// A read that begins after another one ended shows all that it showed.
-fn check_time(reads: &[Found], flaws: &mut BTreeSet<(usize, Flaw)>) {
+/// Checks that a read contains every element of the reads that ended before it began.
+fn check_time(reads: &[Found], anomalies: &mut BTreeSet<(usize, Flaw)>) {
     let mut begun: Vec<usize> = (0..reads.len()).collect();
     let mut ended: Vec<usize> = (0..reads.len()).collect();
     begun.sort_by_key(|read| reads[*read].begun_ns);
@@ -126,67 +138,74 @@ fn check_time(reads: &[Found], flaws: &mut BTreeSet<(usize, Flaw)>) {
     let mut shown: BTreeSet<usize> = BTreeSet::new();
     for number in begun {
         let read = &reads[number];
-        while let Some(over) = ended.next_if(|over| reads[*over].ended_ns < read.begun_ns) {
-            let all = reads[over].has.iter().enumerate();
-            shown.extend(all.filter(|(_, has)| **has).map(|(element, _)| element));
+        while let Some(earlier) = ended.next_if(|earlier| reads[*earlier].ended_ns < read.begun_ns)
+        {
+            let flags = reads[earlier].has.iter().enumerate();
+            shown.extend(flags.filter(|(_, has)| **has).map(|(element, _)| element));
         }
 
         if let Some(gone) = shown.iter().find(|element| !read.has[**element]) {
-            flaws.insert((number, Flaw::Gone(*gone)));
+            anomalies.insert((number, Flaw::Gone(*gone)));
         }
     }
 }
 
-pub(super) fn check(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
-    let members = members_of(facts);
+/// Checks that no enrolled minion is missing from a consistent read of the keys, or from a master
+/// at the end of the run.
+pub(super) fn check(history: &Facts<'_>, violations: &mut BTreeSet<Violation>) {
+    let members = members_of(history);
     if members.is_empty() {
         return;
     }
 
+    // Turn each client's read into a read of the set. For each master's final read, list the
+    // acknowledged enrolments that it lacks.
     let added: Vec<Added> = members.iter().map(|(_, added)| *added).collect();
-    let mut read: Vec<&Operation> = Vec::new();
+    let mut read_operations: Vec<&Operation> = Vec::new();
     let mut reads: Vec<Found> = Vec::new();
-    let mut last: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
-    for operation in facts.operations.iter().filter(|operation| operation.ok) {
+    let mut missing_by_master: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
+    for operation in history.operations.iter().filter(|operation| operation.ok) {
         let (Op::ReadKeys { keys } | Op::FinalKeys { keys }) = &operation.op else { continue };
         let has: Vec<bool> = members.iter().map(|(name, _)| keys.contains_key(*name)).collect();
         if operation.op.is_of_a_client() {
             let begun_ns = operation.begun_ns;
             let ended_ns = operation.ended().unwrap_or(u64::MAX);
             reads.push(Found { begun_ns, ended_ns, has });
-            read.push(operation);
+            read_operations.push(operation);
         } else {
-            let told = |place: &usize| added[*place].ended_ns.is_some() && !has[*place];
-            last.insert(&operation.process, (0..members.len()).filter(told).collect());
+            let is_lost = |index: &usize| added[*index].ended_ns.is_some() && !has[*index];
+            missing_by_master
+                .insert(&operation.process, (0..members.len()).filter(is_lost).collect());
         }
     }
 
+    // Report one violation for each read and kind of anomaly, naming the minions involved.
     let mut by_read: BTreeMap<(usize, &str), Vec<&str>> = BTreeMap::new();
-    for (number, flaw) in judge(&added, &reads) {
-        by_read.entry((number, flaw.words())).or_default().push(members[flaw.element()].0);
+    for (number, anomaly) in judge(&added, &reads) {
+        by_read.entry((number, anomaly.words())).or_default().push(members[anomaly.element()].0);
     }
 
-    for ((number, words), names) in by_read {
-        let what = format!("the enrolment of {}, {words} the read,", named(&names));
-        found.insert(Violation::Lost { what, at: super::place(read[number]) });
+    for ((number, description), names) in by_read {
+        let what = format!("the enrolment of {}, {description} the read,", named(&names));
+        violations.insert(Violation::Lost { what, at: super::place(read_operations[number]) });
     }
 
-    check_last(&members, &last, found);
+    check_last(&members, &missing_by_master, violations);
 }
 
-/// Minions that enrolled and whose keys no client can have deleted, in the order of their
-/// acknowledgements.
-fn members_of<'a>(facts: &Facts<'a>) -> Vec<(&'a str, Added)> {
+/// Returns the minions that enrolled and whose keys no client tried to delete, with the time span
+/// of each enrolment. They are sorted by the time of acknowledgement.
+fn members_of<'a>(history: &Facts<'a>) -> Vec<(&'a str, Added)> {
     let mut deleted: BTreeSet<&str> = BTreeSet::new();
     let mut enrolled: BTreeMap<&str, Added> = BTreeMap::new();
-    for operation in facts.operations {
+    for operation in history.operations {
         if let Op::Decide { minion, decision, .. } = &operation.op
             && !matches!(decision.as_str(), "accept" | "reject")
         {
             deleted.insert(minion);
         } else if let Op::Enrol { minion, .. } = &operation.op {
-            // A minion that got no answer may be enrolled nevertheless. A retried enrolment begins
-            // with its first attempt.
+            // An enrolment without a response may still have taken effect. With retries, use the
+            // earliest start and the earliest acknowledgement.
             let ended_ns = operation.ended().filter(|_| operation.ok);
             let begun_ns = operation.begun_ns;
             let added = enrolled.entry(minion).or_insert(Added { begun_ns, ended_ns });
@@ -201,31 +220,38 @@ fn members_of<'a>(facts: &Facts<'a>) -> Vec<(&'a str, Added)> {
     members
 }
 
+/// Adds a violation for each master that lacks acknowledged enrolments at the end of the run.
+/// `missing_by_master` holds indexes into `members`.
 fn check_last(
     members: &[(&str, Added)],
-    last: &BTreeMap<&str, Vec<usize>>,
-    found: &mut BTreeSet<Violation>,
+    missing_by_master: &BTreeMap<&str, Vec<usize>>,
+    violations: &mut BTreeSet<Violation>,
 ) {
-    let told = members.iter().filter(|(_, added)| added.ended_ns.is_some()).count();
-    for (master, missing) in last.iter().filter(|(_, missing)| !missing.is_empty()) {
-        let masters = last.values().filter(|other| *other == missing).count();
-        let names: Vec<&str> = missing.iter().map(|place| members[*place].0).collect();
-        let shape = shape(missing, told);
+    let acknowledged = members.iter().filter(|(_, added)| added.ended_ns.is_some()).count();
+    for (master, missing) in missing_by_master.iter().filter(|(_, missing)| !missing.is_empty()) {
+        let affected_masters = missing_by_master.values().filter(|other| *other == missing).count();
+        let names: Vec<&str> = missing.iter().map(|index| members[*index].0).collect();
+        let shape = shape(missing, acknowledged);
         let names = named(&names);
-        let all = last.len();
-        let what = format!("the enrolment of {names} ({shape}, on {masters} of {all} masters)");
-        found.insert(Violation::Lost { what, at: format!("{master}, at the end") });
+        let master_count = missing_by_master.len();
+        let what = format!(
+            "the enrolment of {names} ({shape}, on {affected_masters} of {master_count} masters)"
+        );
+        violations.insert(Violation::Lost { what, at: format!("{master}, at the end") });
     }
 }
 
-/// How the missing places lie among all that were acknowledged, which stand in the order of their
-/// acknowledgements.
-pub fn shape(missing: &[usize], all: usize) -> &'static str {
-    let (Some(first), Some(end)) = (missing.first(), missing.last()) else {
+/// Describes the pattern of lost elements, such as "a lost prefix". `missing` holds their ascending
+/// indexes among the `total` acknowledged elements, which are numbered in order of acknowledgement.
+pub fn shape(missing: &[usize], total: usize) -> &'static str {
+    let (Some(first), Some(last)) = (missing.first(), missing.last()) else {
         return "nothing is lost";
     };
 
-    match (*first == 0, end + 1 == all, end - first + 1 == missing.len()) {
+    let includes_first = *first == 0;
+    let includes_last = last + 1 == total;
+    let is_contiguous = last - first + 1 == missing.len();
+    match (includes_first, includes_last, is_contiguous) {
         (true, true, true) => "everything is lost",
         (true, _, true) => "a lost prefix",
         (_, true, true) => "a lost end",
@@ -234,6 +260,7 @@ pub fn shape(missing: &[usize], all: usize) -> &'static str {
     }
 }
 
+/// Joins the first few `names` with commas and appends the number of remaining ones.
 fn named(names: &[&str]) -> String {
     let first = names.iter().take(NAMED_MAX).copied().collect::<Vec<_>>().join(", ");
     match names.len().saturating_sub(NAMED_MAX) {

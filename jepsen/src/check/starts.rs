@@ -1,16 +1,17 @@
-//! P3: what minions' disks show. No minion starts a job more than once, and none starts a job that
-//! was not meant for it.
+//! Checks promise P3 against the start records on the minions' disks. No minion may start a job
+//! more than once, or start a job that was not meant for it.
 
 use super::{Facts, Violation};
 use saltern_history::{JobAsked, Op};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// How often each minion started each submission's job.
+/// The number of times that each minion started each job, by the submission's unique name and the
+/// minion id.
 pub(super) type Starts<'a> = BTreeMap<(&'a str, &'a str), u64>;
 
-pub(super) fn starts_of<'a>(facts: &Facts<'a>) -> Starts<'a> {
+pub(super) fn starts_of<'a>(history: &Facts<'a>) -> Starts<'a> {
     let mut starts = Starts::new();
-    for operation in facts.operations {
+    for operation in history.operations {
         if let Op::Started { token, minion, times } = &operation.op {
             *starts.entry((token, minion)).or_insert(0) += times;
         }
@@ -18,28 +19,30 @@ pub(super) fn starts_of<'a>(facts: &Facts<'a>) -> Starts<'a> {
     starts
 }
 
-pub(super) fn check(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
-    let mut asked: BTreeMap<&str, &JobAsked> = BTreeMap::new();
-    for operation in facts.operations {
+/// Checks that each job was started at most once on each minion, and only on the minions that it
+/// targets.
+pub(super) fn check(history: &Facts<'_>, violations: &mut BTreeSet<Violation>) {
+    let mut submitted: BTreeMap<&str, &JobAsked> = BTreeMap::new();
+    for operation in history.operations {
         if let Op::Submit { token, job, .. } = &operation.op {
-            asked.insert(token, job);
+            submitted.insert(token, job);
         }
     }
 
-    for ((token, minion), times) in starts_of(facts) {
-        let wanted = asked.get(token).is_some_and(|job| job.minions.contains(minion));
+    for ((token, minion), times) in starts_of(history) {
+        let is_targeted = submitted.get(token).is_some_and(|job| job.minions.contains(minion));
         let token = token.to_owned();
         let minion = minion.to_owned();
         if times > 1 {
-            found.insert(Violation::StartedTwice {
+            violations.insert(Violation::StartedTwice {
                 token: token.clone(),
                 minion: minion.clone(),
                 times,
             });
         }
 
-        if !wanted {
-            found.insert(Violation::StartedUnasked { token, minion });
+        if !is_targeted {
+            violations.insert(Violation::StartedUnasked { token, minion });
         }
     }
 }

@@ -1,5 +1,5 @@
-//! The checker finds what it is for: histories that are right pass, and each doctored one is found
-//! out.
+//! Tests the checkers for jobs, keys, the mine and the run itself. A correct history must pass, and
+//! each tampered history must be caught.
 
 use super::{Verdict, Violation, check};
 use saltern_history::overlap::Execution;
@@ -24,6 +24,7 @@ fn submit(token: &str, jid: &str, at: u64) -> Operation {
     )
 }
 
+/// Returns the job of the submission `token` as it looks when both minions have returned correctly.
 fn seen(token: &str) -> JobSeen {
     let returned = ("returned".to_owned(), format!("what {token} returns"));
     let minions = ["minion-1".to_owned(), "minion-2".to_owned()];
@@ -50,13 +51,14 @@ fn read_mine(process: &str, consistent: bool, counter: u64, at: u64) -> Operatio
     operation(process, op, at, at as i64 + 1)
 }
 
-/// A run in which everything went well. Doctored histories differ from it in one thing.
+/// Returns a history without violations. The tests tamper with it or add to it.
 fn good() -> Vec<Operation> {
     let strike = Op::Strike {
         strike: "log.sync.after=abort@1 Running".into(),
         victims: BTreeSet::from(["master-2".to_owned()]),
     };
 
+    // Two jobs run around the crash of a master. Then a key is decided and the mine is updated.
     let mut history = vec![
         operation("nemesis", Op::Phase { phase: "faults".into() }, 1, 1),
         submit("jobs-1-1", "10", 10),
@@ -74,6 +76,7 @@ fn good() -> Vec<Operation> {
         read_mine("reads", true, 2, 47),
     ];
 
+    // Each minion started each job once.
     for token in ["jobs-1-1", "jobs-1-2"] {
         for minion in ["minion-1", "minion-2"] {
             let op = Op::Started { token: token.into(), minion: minion.into(), times: 1 };
@@ -81,6 +84,7 @@ fn good() -> Vec<Operation> {
         }
     }
 
+    // All masters end with the same keys, mine values and jobs.
     for master in MASTERS {
         history.push(operation(master, Op::FinalKeys { keys: keys("rejected") }, 100, 100));
         let counters = BTreeMap::from([("minion-1".to_owned(), 2)]);
@@ -94,32 +98,43 @@ fn good() -> Vec<Operation> {
     history
 }
 
-/// Doctors a good history and gives what is found.
-fn doctored(doctor: impl Fn(&mut Operation)) -> Vec<Violation> {
+/// Returns the violations of the good history after applying `tamper` to every operation.
+fn doctored(tamper: impl Fn(&mut Operation)) -> Vec<Violation> {
     let mut history = good();
-    history.iter_mut().for_each(doctor);
+    history.iter_mut().for_each(tamper);
     assert_ne!(history, good(), "the doctor did something");
     check(&history)
 }
 
-fn assert_found(found: &[Violation], wanted: impl Fn(&Violation) -> bool) {
-    assert!(found.iter().any(wanted), "{found:?}");
-    assert_eq!(Verdict::of(found), Verdict::Fail, "{found:?}");
+/// Asserts that one of the `violations` matches `predicate`, and that the run fails.
+fn assert_found(violations: &[Violation], predicate: impl Fn(&Violation) -> bool) {
+    assert!(violations.iter().any(predicate), "{violations:?}");
+    assert_eq!(Verdict::of(violations), Verdict::Fail, "{violations:?}");
 }
 
-/// What the last master shows of the job `jid`.
-fn last_view<'a>(operation: &'a mut Operation, wanted: &str) -> Option<&'a mut Option<JobSeen>> {
-    match &mut operation.op {
-        Op::FinalJob { jid, job } if jid == wanted && operation.process == "master-3" => Some(job),
-        _ => None,
-    }
+/// Returns the job in `operation`, if this is master-3's final read of the job `wanted_jid`.
+fn last_view<'a>(
+    operation: &'a mut Operation,
+    wanted_jid: &str,
+) -> Option<&'a mut Option<JobSeen>> {
+    let Op::FinalJob { jid, job } = &mut operation.op else { return None };
+    (jid == wanted_jid && operation.process == "master-3").then_some(job)
 }
 
-fn views<'a>(operation: &'a mut Operation, wanted: &str) -> Option<&'a mut JobSeen> {
-    match &mut operation.op {
-        Op::FinalJob { jid, job } if jid == wanted => job.as_mut(),
-        _ => None,
-    }
+/// Returns the job in `operation`, if this is any master's final read of the job `wanted_jid`.
+fn views<'a>(operation: &'a mut Operation, wanted_jid: &str) -> Option<&'a mut JobSeen> {
+    let Op::FinalJob { jid, job } = &mut operation.op else { return None };
+    if jid == wanted_jid { job.as_mut() } else { None }
+}
+
+/// Returns a predicate for violations about a job's outcome whose description contains `text`.
+fn outcome_mentions(text: &str) -> impl Fn(&Violation) -> bool {
+    move |violation| matches!(violation, Violation::Outcome { cause, .. } if cause.contains(text))
+}
+
+/// Returns a predicate for violations about a job's outcome whose description equals `text`.
+fn outcome_is(text: &str) -> impl Fn(&Violation) -> bool {
+    move |violation| matches!(violation, Violation::Outcome { cause, .. } if cause == text)
 }
 
 #[test]
@@ -182,6 +197,7 @@ fn a_doubled_start_and_a_start_that_no_client_asked_for_are_found() {
     });
 
     assert_found(&found, |violation| matches!(violation, Violation::StartedTwice { times: 2, .. }));
+
     let found = doctored(|operation| {
         if let Op::Started { token, .. } = &mut operation.op {
             *token = "jobs-9-9".into();
@@ -279,7 +295,7 @@ fn a_read_beside_a_decision_may_show_either_side_of_it() {
 
 #[test]
 fn a_lost_a_changed_and_a_wrong_return_are_found() {
-    // Lost: it was shown once, and at the end the minion has no outcome.
+    // A read showed the return, but at the end the job has expired for that minion.
     let found = doctored(|operation| {
         if let Some(view) = views(operation, "10") {
             view.returns.remove("minion-2");
@@ -287,39 +303,29 @@ fn a_lost_a_changed_and_a_wrong_return_are_found() {
         }
     });
 
-    assert_found(
-        &found,
-        |violation| matches!(violation, Violation::Outcome { cause, .. } if cause.contains("at the end")),
-    );
-    assert_found(
-        &found,
-        |violation| matches!(violation, Violation::Outcome { cause, .. } if cause.contains("expired")),
-    );
+    assert_found(&found, outcome_mentions("at the end"));
+    assert_found(&found, outcome_mentions("expired"));
 
-    // Wrong: something else than what the job prints.
+    // A return has a different value than the job prints.
     let found = doctored(|operation| {
         if let Some(view) = views(operation, "20") {
             view.returns.insert("minion-1".into(), ("returned".into(), "something else".into()));
         }
     });
-    assert_found(
-        &found,
-        |violation| matches!(violation, Violation::Outcome { cause, .. } if cause.contains("something else")),
-    );
+    assert_found(&found, outcome_mentions("something else"));
 }
 
 #[test]
 fn two_states_at_once_no_state_and_an_open_job_are_found() {
+    // A minion has both returned and not returned.
     let found = doctored(|operation| {
         if let Some(view) = views(operation, "20") {
             view.missing.push(("minion-1".into(), "accepted".into()));
         }
     });
-    assert_found(
-        &found,
-        |violation| matches!(violation, Violation::Outcome { cause, .. } if cause == "it is in 2 states"),
-    );
+    assert_found(&found, outcome_is("it is in 2 states"));
 
+    // A minion has no status at all, and the job is still open.
     let found = doctored(|operation| {
         if let Some(view) = views(operation, "20") {
             view.returns.remove("minion-1");
@@ -327,14 +333,8 @@ fn two_states_at_once_no_state_and_an_open_job_are_found() {
         }
     });
 
-    assert_found(
-        &found,
-        |violation| matches!(violation, Violation::Outcome { cause, .. } if cause == "it is in 0 states"),
-    );
-    assert_found(
-        &found,
-        |violation| matches!(violation, Violation::Outcome { cause, .. } if cause.contains("open")),
-    );
+    assert_found(&found, outcome_is("it is in 0 states"));
+    assert_found(&found, outcome_mentions("open"));
 }
 
 #[test]
@@ -344,10 +344,7 @@ fn an_interruption_is_right_only_where_something_was_struck() {
             view.returns.insert("minion-1".into(), ("interrupted".into(), String::new()));
         }
     };
-    assert_found(
-        &doctored(interrupt),
-        |violation| matches!(violation, Violation::Outcome { cause, .. } if cause.contains("nothing struck it")),
-    );
+    assert_found(&doctored(interrupt), outcome_mentions("nothing struck it"));
 
     let mut history = good();
     history.iter_mut().for_each(interrupt);
@@ -359,13 +356,13 @@ fn an_interruption_is_right_only_where_something_was_struck() {
 
 #[test]
 fn a_mine_that_goes_back_is_found() {
-    for back in [
+    for bad_read in [
         read_mine("session", false, 1, 50),
         read_mine("reads", true, 1, 50),
         read_mine("reads", true, 3, 50),
     ] {
         let mut history = good();
-        history.push(back);
+        history.push(bad_read);
         assert_found(&check(&history), |violation| matches!(violation, Violation::Mine { .. }));
     }
 
@@ -423,14 +420,14 @@ fn a_master_that_runs_on_corrupt_data_is_found() {
 
 #[test]
 fn a_run_that_shows_too_little_is_no_pass() {
-    for doctor in [
-        // A fault that was asked for and never seen.
+    for tamper in [
+        // A fault was requested but never took effect.
         (|operation: &mut Operation| {
             if let Op::Strike { .. } = &operation.op {
                 operation.ok = false;
             }
         }) as fn(&mut Operation),
-        // Hardly anything carried out.
+        // Hardly any request succeeded.
         |operation| {
             if matches!(
                 operation.op,
@@ -445,8 +442,9 @@ fn a_run_that_shows_too_little_is_no_pass() {
         },
     ] {
         let mut history = good();
-        history.iter_mut().for_each(doctor);
+        history.iter_mut().for_each(tamper);
 
+        // Add refused reads to lower the success rate.
         history.extend((0..20).map(|at| {
             let mut refused =
                 operation("reads", Op::ReadKeys { keys: keys("rejected") }, 60 + at, 61);

@@ -1,4 +1,5 @@
-//! `saltern-jepsen attack`: the attack list over real processes.
+//! `saltern-jepsen attack`: runs all network attacks, and then the expensive inputs, against real
+//! processes.
 
 use crate::attack;
 use clap::Args;
@@ -7,18 +8,20 @@ use std::time::Duration;
 
 #[derive(Args)]
 pub(super) struct AttackList {
-    /// Decides the bytes and the addresses of the strikes
+    /// Seed for the attackers' random payloads and source addresses
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// How long the attack takes, in seconds
+    /// Duration of the attack, in seconds
     #[arg(long, default_value_t = 300)]
     seconds: u64,
-    /// Minions of the fleet that works meanwhile
+    /// Number of minions that run jobs during the attack (at least 2)
     #[arg(long, default_value_t = 8)]
     minions: usize,
 }
 
 impl AttackList {
+    /// Runs both attacks and prints their reports. Returns a failure code if either found a
+    /// violation.
     pub(super) fn run(&self) -> anyhow::Result<ExitCode> {
         let time = Duration::from_secs(self.seconds);
         let options = attack::Options { seed: self.seed, time, minions: self.minions };

@@ -1,7 +1,7 @@
-//! `saltern-jepsen judge`: judges a saved history again, and shows it.
+//! `saltern-jepsen judge`: checks a saved history again and writes reports about it.
 //!
-//! Checkers are pure, so a history of last month can be held against the checkers of today, and one
-//! that a stranger changed by hand shows whether they notice.
+//! The checkers are pure, so an old history can be checked with newer checkers. Anyone can also
+//! edit a history by hand to see whether the checkers notice.
 
 use crate::check::{Verdict, check};
 use crate::report::{self, results};
@@ -13,36 +13,39 @@ use std::process::ExitCode;
 
 #[derive(Args)]
 pub(super) struct Judge {
-    /// The history: JSON lines, or EDN if the name ends in `.edn`
+    /// History file to check: JSON lines, or EDN if the name ends in `.edn`
     history: PathBuf,
-    /// What the run itself printed: facts for the page and the summary, and its own verdict if that
-    /// is worse
+    /// File with the output of the original run. It supplies details for the report and the
+    /// summary, and its verdict is used there if it is worse
     #[arg(long, value_name = "FILE")]
     run: Option<PathBuf>,
-    /// Where the page is written, as HTML
+    /// Write an HTML report to this file
     #[arg(long, value_name = "FILE")]
     report: Option<PathBuf>,
-    /// Where the history is written in Jepsen's form
+    /// Write the history to this file in Jepsen's EDN format
     #[arg(long, value_name = "FILE")]
     edn: Option<PathBuf>,
-    /// Where the run is written in one line of JSON, for `saltern-jepsen results`
+    /// Write a one-line JSON summary to this file, for `saltern-jepsen results`
     #[arg(long, value_name = "FILE")]
     summary: Option<PathBuf>,
 }
 
 impl Judge {
+    /// Checks the history, writes the requested files, and prints the violations. Returns the exit
+    /// code for the verdict.
     pub(super) fn run(&self) -> anyhow::Result<ExitCode> {
         let operations = self.read()?;
         let violations = check(&operations);
-        let said = self.run.as_deref().map(said).transpose()?.unwrap_or_default();
+
+        let run_output = self.run.as_deref().map(said).transpose()?.unwrap_or_default();
         if let Some(path) = &self.edn {
             write(path, &edn::write(&operations)?)?;
         }
 
         if let Some(path) = &self.report {
-            let facts = results::facts(&said);
-            let title = results::title(&said);
-            let replay = results::replay(&said, &self.history);
+            let facts = results::facts(&run_output);
+            let title = results::title(&run_output);
+            let replay = results::replay(&run_output, &self.history);
             let run = report::Run {
                 title,
                 replay,
@@ -54,7 +57,7 @@ impl Judge {
         }
 
         if let Some(path) = &self.summary {
-            write(path, &format!("{}\n", results::summary(&said, &operations, &violations)))?;
+            write(path, &format!("{}\n", results::summary(&run_output, &operations, &violations)))?;
         }
 
         for violation in &violations {
@@ -76,7 +79,8 @@ impl Judge {
     }
 }
 
-/// The last line of what a run printed that is JSON.
+/// Reads the saved output of a run and returns its summary, which is the last line that is a JSON
+/// object.
 fn said(path: &Path) -> anyhow::Result<serde_json::Value> {
     let text = std::fs::read_to_string(path).with_context(|| path.display().to_string())?;
     let line = text.lines().rev().find_map(|line| {
@@ -122,8 +126,10 @@ mod tests {
         ]
     }
 
-    /// Judges these lines in a directory of its own, and gives what was written about them and
-    /// whether it was a success.
+    /// Saves the history `lines` in `dir` and runs `judge` on it with all outputs enabled. Returns
+    /// the JSON summary and whether the history passed.
+    ///
+    /// Fails if the EDN export gets a different verdict, or if the other outputs are wrong.
     fn judged(dir: &Path, lines: &[u8]) -> anyhow::Result<(String, bool)> {
         let path = |name: &str| dir.join(name);
         std::fs::write(path("h.jsonl"), lines)?;
@@ -132,7 +138,7 @@ mod tests {
             "some words\n{\"mix\": \"kills\", \"verdict\": \"pass\", \"seed\": 3}\n",
         )?;
 
-        let of_lines = Judge {
+        let judge_json = Judge {
             history: path("h.jsonl"),
             run: Some(path("said")),
             report: Some(path("h.html")),
@@ -140,11 +146,13 @@ mod tests {
             summary: Some(path("h.json")),
         };
 
-        let code = of_lines.run()?;
-        let of_edn =
+        let code = judge_json.run()?;
+
+        // The exported EDN must get the same verdict, and the other outputs must be usable.
+        let judge_edn =
             Judge { history: path("h.edn"), run: None, report: None, edn: None, summary: None };
         anyhow::ensure!(
-            of_edn.run()? == code,
+            judge_edn.run()? == code,
             "the same history in Jepsen's form is judged otherwise"
         );
         anyhow::ensure!(
@@ -169,10 +177,10 @@ mod tests {
             "{summary}"
         );
 
-        let mut old = history();
-        old[3].op =
+        let mut diverged = history();
+        diverged[3].op =
             Op::FinalKeys { keys: BTreeMap::from([("a".to_owned(), "pending".to_owned())]) };
-        let (summary, passed) = judged(dir.path(), &saltern_history::to_bytes(&old))?;
+        let (summary, passed) = judged(dir.path(), &saltern_history::to_bytes(&diverged))?;
         assert!(!passed && summary.contains("\"verdict\":\"fail\""), "{summary}");
         Ok(())
     }

@@ -1,8 +1,7 @@
-//! The subcommands of `saltern-jepsen`, one a file: arguments, the call, and what the exit code
-//! says.
+//! The subcommands of `saltern-jepsen`. Each file holds one subcommand's arguments and runs it.
 //!
-//! Exit codes: 0 everything held · 1 something did not, or the verdict is unknown · 69 this machine
-//! cannot do what was asked for.
+//! The program exits with 0 if all checks passed, with 1 if a check failed or the verdict is
+//! unknown, and with 69 if this machine cannot run the test.
 
 mod attack;
 mod judge;
@@ -13,10 +12,10 @@ use crate::check::Verdict;
 use clap::{Parser, Subcommand};
 use std::process::ExitCode;
 
-/// sysexits.h: this machine cannot do what was asked for.
+/// The exit code for a test that this machine cannot run (`EX_UNAVAILABLE` in sysexits.h).
 const EXIT_UNAVAILABLE: u8 = 69;
 
-/// The command line.
+/// The command line of `saltern-jepsen`.
 #[derive(Parser)]
 #[command(
     name = "saltern-jepsen",
@@ -30,30 +29,34 @@ pub struct Arguments {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Masters, minions and a swarm on hosts of their own: a mix of workloads and nemeses, judged
-    /// by checkers
+    /// Run workloads and inject faults on real masters, minions and a swarm, each on its own
+    /// virtual host, then check the history
     Real(real::Real),
-    /// Three masters and their minions as processes, attacked on every port while jobs run
+    /// Attack three real masters on every port while their minions run jobs
     Attack(attack::AttackList),
-    /// Judges a history that was written earlier, and shows it as a page or in Jepsen's form
+    /// Check a saved history again, and optionally convert it to an HTML report or to Jepsen's EDN
+    /// format
     Judge(judge::Judge),
-    /// The tables of RESULTS.md, from the directory of a campaign
+    /// Print the tables of RESULTS.md from the directory of a test campaign
     Results(results::Tables),
 }
 
 impl Arguments {
-    /// Does what was asked for.
+    /// Runs the selected subcommand and returns the exit code for its verdict.
+    ///
+    /// Fails if the subcommand cannot be carried out, for example because a file cannot be read or
+    /// a cluster does not start.
     pub fn run(self) -> anyhow::Result<ExitCode> {
         match self.command {
-            Command::Attack(wanted) => wanted.run(),
-            Command::Judge(wanted) => wanted.run(),
-            Command::Results(wanted) => wanted.run(),
-            Command::Real(wanted) => wanted.run(),
+            Command::Attack(command) => command.run(),
+            Command::Judge(command) => command.run(),
+            Command::Results(command) => command.run(),
+            Command::Real(command) => command.run(),
         }
     }
 }
 
-/// The exit code of a judgement: an unknown verdict is no success.
+/// Returns the exit code for a verdict. An unknown verdict counts as a failure.
 fn code_of(verdict: Verdict) -> ExitCode {
     match verdict {
         Verdict::Pass => ExitCode::SUCCESS,
@@ -61,7 +64,8 @@ fn code_of(verdict: Verdict) -> ExitCode {
     }
 }
 
-/// A runtime for real processes: as many threads as the machines have on which this must work.
+/// Builds the Tokio runtime for tests on real processes. It has two worker threads, matching the
+/// machines on which the tests must work.
 fn runtime() -> std::io::Result<tokio::runtime::Runtime> {
     tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()
 }

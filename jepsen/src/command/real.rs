@@ -1,8 +1,9 @@
-//! `saltern-jepsen real`: a mix of workloads and nemeses over real processes on hosts of their own.
+//! `saltern-jepsen real`: runs a mix (a named set of workloads and faults) on real processes, each
+//! on its own virtual host.
 //!
-//! The last line of what it prints is the run as JSON, for `jepsen/campaign`. Where the machine
-//! does not allow namespaces or mounts it prints `skipped: REASON` and ends with 69: such a run did
-//! not pass. `--probe` asks for that beforehand, in a second.
+//! The last line of the output is a JSON summary of the run, for `jepsen/campaign`. If the machine
+//! does not allow namespaces or mounts, the command prints `skipped: REASON` and exits with 69.
+//! Such a run has not passed. `--probe` tests for this in about a second.
 
 use crate::check::Verdict;
 use crate::real::disks::Disks;
@@ -20,43 +21,49 @@ use std::time::Duration;
 
 #[derive(Args)]
 pub(super) struct Real {
-    /// Which mix; --list shows all of them
+    /// Name of the mix (set of workloads and faults) to run; --list shows all mixes
     #[arg(long, required_unless_present_any = ["list", "probe"])]
     mix: Option<String>,
-    /// Prints the mixes
+    /// List the available mixes
     #[arg(long)]
     list: bool,
-    /// Runs nothing, and says whether this machine allows namespaces, bridges and disks: ends with
-    /// 0 or 69
+    /// Only test whether this machine allows namespaces, bridges and disk mounts. Exits with 0 if
+    /// it does, and with 69 otherwise
     #[arg(long)]
     probe: bool,
-    /// Decides who is struck when, and what the clients do
+    /// Seed for the victims and timing of faults, and for the clients' operations
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// How long clients work, in seconds
+    /// Time for which the clients run, in seconds
     #[arg(long, default_value_t = 90)]
     seconds: u64,
-    /// Masters
+    /// Number of masters
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u8).range(3..=7))]
     masters: u8,
-    /// Disks lose their power as well
+    /// Also simulate power loss on the disks
     #[arg(long)]
     power: bool,
-    /// Plants a bug, which has to be found
+    /// Switch on the planted bug with this name, which the checkers are expected to find
     #[arg(long, value_name = "NAME")]
     planted: Option<String>,
-    /// Clients that read registers and jobs, in mixes that have such
-    #[arg(long, default_value_t = reads::CLIENTS, value_parser = clap::value_parser!(u64).range(1..=100))]
+    /// Number of clients that read registers and jobs, in the mixes that have such clients
+    #[arg(
+        long,
+        default_value_t = reads::CLIENTS,
+        value_parser = clap::value_parser!(u64).range(1..=100)
+    )]
     readers: u64,
-    /// Where the history is written, as JSON lines
+    /// Write the history to this file, as JSON lines
     #[arg(long)]
     history: Option<PathBuf>,
-    /// Where the page of the run is written, as HTML
+    /// Write an HTML report of the run to this file
     #[arg(long, value_name = "FILE")]
     report: Option<PathBuf>,
 }
 
 impl Real {
+    /// Runs the selected mix, writes the requested files, and prints the report. Returns the exit
+    /// code for the verdict, or 69 if this machine cannot run the mix.
     pub(super) fn run(&self) -> anyhow::Result<ExitCode> {
         if self.list {
             for mix in mix::all() {
@@ -69,16 +76,19 @@ impl Real {
         let mix = mix::named(name);
         ensure!(self.probe || mix.is_some(), "there is no mix {name:?}: --list shows all of them");
 
+        // Re-execute this program inside its own namespaces. The outer process only passes on the
+        // exit code of the inner one.
         match inside::enter() {
             Ok(None) => {}
-            Ok(Some(ended)) => {
-                let code = ended.code().and_then(|code| u8::try_from(code).ok());
+            Ok(Some(inner_status)) => {
+                let code = inner_status.code().and_then(|code| u8::try_from(code).ok());
                 return Ok(ExitCode::from(code.unwrap_or(1)));
             }
-            Err(absent) => return Ok(skipped(&absent)),
+            Err(unsupported) => return Ok(skipped(&unsupported)),
         }
 
-        // Without a mix there is only the question whether there could be one.
+        // From here on we are inside the namespaces. With `--probe`, only the disks remain to be
+        // tested.
         let Some(mix) = mix.filter(|_| !self.probe) else { return probe() };
 
         let options = Options {
@@ -95,45 +105,47 @@ impl Real {
             mix.about, self.seed, self.seconds, self.masters
         );
 
-        let done = match super::runtime()?.block_on(run::run(&mix, &options)) {
-            Ok(done) => done,
+        // Run the mix. A missing feature of the machine means a skipped run, not an error.
+        let finished = match super::runtime()?.block_on(run::run(&mix, &options)) {
+            Ok(finished) => finished,
             Err(error) => match run::absent(&error) {
-                Some(absent) => return Ok(skipped(&absent)),
+                Some(unsupported) => return Ok(skipped(&unsupported)),
                 None => return Err(error),
             },
         };
 
         if let Some(path) = &self.history {
-            std::fs::write(path, saltern_history::to_bytes(&done.history))
+            std::fs::write(path, saltern_history::to_bytes(&finished.history))
                 .with_context(|| path.display().to_string())?;
         }
 
-        let said = done.report.summary();
+        let summary = finished.report.summary();
         if let Some(path) = &self.report {
-            let title = results::title(&said);
-            let facts = results::facts(&said);
-            let replay = done.report.replay.clone();
-            let violations = &done.report.violations;
+            let title = results::title(&summary);
+            let facts = results::facts(&summary);
+            let replay = finished.report.replay.clone();
+            let violations = &finished.report.violations;
             let page = report::page(&report::Run {
                 title,
                 replay,
                 facts,
-                operations: &done.history,
+                operations: &finished.history,
                 violations,
             });
             std::fs::write(path, page).with_context(|| path.display().to_string())?;
         }
 
-        println!("{}", done.report);
-        println!("{said}");
-        Ok(match done.report.verdict() {
+        println!("{}", finished.report);
+        println!("{summary}");
+        Ok(match finished.report.verdict() {
             Verdict::Pass => ExitCode::SUCCESS,
             Verdict::Fail | Verdict::Unknown => ExitCode::FAILURE,
         })
     }
 }
 
-/// This runs inside the namespaces, so hosts can be made: only disks are left to try.
+/// Tests whether this machine can create the test disks, and returns 0 or 69 as the exit code. The
+/// caller is already inside the namespaces, which proves that hosts can be created.
 fn probe() -> anyhow::Result<ExitCode> {
     let dir = tempfile::tempdir()?;
     match Disks::make(dir.path(), [Member::Master(0)]) {
@@ -142,7 +154,7 @@ fn probe() -> anyhow::Result<ExitCode> {
     }
 }
 
-/// The machine cannot do it: not a pass.
+/// Prints why this machine cannot run the test, and returns exit code 69.
 fn skipped(absent: &Absent) -> ExitCode {
     println!("skipped: {absent}");
     ExitCode::from(super::EXIT_UNAVAILABLE)

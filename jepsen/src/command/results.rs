@@ -1,5 +1,6 @@
-//! `saltern-jepsen results`: what many runs came to, as the tables of RESULTS.md. It ends with 0
-//! only if nothing was broken and every limit of [`crate::report::limits`] was measured and kept.
+//! `saltern-jepsen results`: combines the results of many runs into the tables of RESULTS.md. It
+//! exits with 0 only if no run had a violation and every limit in [`crate::report::limits`] was
+//! measured and met.
 
 use crate::report::results::Results;
 use anyhow::Context;
@@ -9,12 +10,14 @@ use std::process::ExitCode;
 
 #[derive(Args)]
 pub(crate) struct Tables {
-    /// The directory of a campaign: one `.json` a run on real processes, `.log` files of the
-    /// simulation (`sim*`, `planted*`)
+    /// Directory of a test campaign, with one `.json` file for each run on real processes and the
+    /// simulation's logs (`sim*.log`, `planted*.log`)
     pub(crate) dir: PathBuf,
 }
 
 impl Tables {
+    /// Reads all result files of the campaign and prints the tables. Returns a failure code unless
+    /// all runs passed and all limits were met.
     pub(crate) fn run(&self) -> anyhow::Result<ExitCode> {
         let name = || self.dir.display().to_string();
         let mut results = Results::default();

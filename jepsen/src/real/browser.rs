@@ -1,14 +1,13 @@
-//! A browser without a screen, driven as a person drives one: by keyboard, looking at what the page
-//! says.
+//! A headless Chromium for tests of the web UI. Tests drive it as a person would, by using the
+//! keyboard and reading the page's text.
 //!
-//! ```text
-//!   Browser ── commands, NUL-terminated JSON ──▶ fd 3 of chromium ── fd 4 ──▶ a thread ──▶ answers and events
-//! ```
+//! The browser is controlled with the DevTools protocol over a pipe (`--remote-debugging-pipe`), so
+//! there is no port or WebSocket that another process could reach. Commands are NUL-terminated
+//! JSON, written to Chromium's file descriptor 3. A thread reads responses and events from
+//! descriptor 4.
 //!
-//! The DevTools protocol over a pipe (`--remote-debugging-pipe`): no port, no WebSocket, nothing
-//! that another process could talk to. Every wait is for a condition in the page and has a
-//! deadline, and what the browser complained about (a script's error, a violation of the page's
-//! policy) is kept for the test to look at.
+//! Every wait is for a condition in the page and has a deadline. Script errors and violations of
+//! the page's security policy are collected for the test to inspect.
 
 use anyhow::{Context, bail, ensure};
 use base64::Engine;
@@ -23,37 +22,43 @@ use std::process::{Child, ChildStdin, Command, Stdio};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::time::Duration;
 
-/// How long one command of the protocol may take: the browser itself starts within the first.
+/// The maximum time that one DevTools command may take. The first command includes the browser's
+/// start-up.
 const ANSWER_WITHIN: Duration = Duration::from_secs(60);
 
-/// How long a page may take to say what is waited for.
+/// The maximum time to wait for a condition in the page.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Pause between two looks.
+/// The pause between two checks of a condition in the page.
 const LOOK: Duration = Duration::from_millis(50);
 
-/// Presses of Tab until something is reached: more than any page has places.
+/// The maximum number of Tab presses to reach an element. No page has this many focusable elements.
 const TABS_MAX: usize = 80;
 
-/// The programs that are looked for, as distributions name them.
+/// The names under which Linux distributions install the browser.
 const PROGRAMS: [&str; 3] = ["chromium", "chromium-browser", "google-chrome"];
 
-/// One browser with one page. Ends when it is dropped.
+/// A headless browser with one page. Dropping it kills the browser.
 pub struct Browser {
     child: Child,
+    /// The pipe to which DevTools commands are written.
     commands: ChildStdin,
+    /// The responses and events that the reader thread has received.
     answers: Receiver<Value>,
     clock: SystemClock,
+    /// The id of the DevTools session that is attached to the page.
     session: Option<String>,
+    /// The id of the most recent command.
     next: u64,
+    /// The page errors that the test has not taken yet.
     complaints: Vec<String>,
-    /// Its profile, removed with it.
+    /// The browser's profile directory, which is removed on drop.
     _home: tempfile::TempDir,
 }
 
 impl Drop for Browser {
     fn drop(&mut self) {
-        // Its helpers are of its process group.
+        // Kill the whole process group, which includes the browser's helper processes.
         if let Some(group) =
             i32::try_from(self.child.id()).ok().and_then(rustix::process::Pid::from_raw)
         {
@@ -63,7 +68,7 @@ impl Drop for Browser {
     }
 }
 
-/// The browser of this machine, if there is one.
+/// Returns the path of a Chromium or Chrome executable in `PATH`, or `None` if there is none.
 pub fn program() -> Option<std::path::PathBuf> {
     let dirs = std::env::var_os("PATH")?;
     let all = std::env::split_paths(&dirs).flat_map(|dir| PROGRAMS.map(|name| dir.join(name)));
@@ -71,20 +76,23 @@ pub fn program() -> Option<std::path::PathBuf> {
 }
 
 impl Browser {
-    /// Starts one with an empty profile, and opens an empty page.
+    /// Starts a browser with an empty profile and opens a blank page.
+    ///
+    /// Fails if no browser is installed, or if it does not start or respond.
     pub fn start() -> anyhow::Result<Self> {
         let program =
             program().context("there is no chromium: run ops/setup --tests, which installs it")?;
         let home = tempfile::Builder::new().prefix("saltern-browser-").tempdir()?;
 
-        // Standard input and output become what the pipe's two ends are expected at.
+        // Chromium expects the DevTools pipe on descriptors 3 and 4, so a shell moves stdin and
+        // stdout there.
         let script = "exec \"$0\" \"$@\" 3<&0 4>&1 </dev/null >/dev/null 2>/dev/null";
         let mut command = Command::new("sh");
         command.arg("-c").arg(script).arg(program).args([
             "--headless=new",
             "--remote-debugging-pipe",
-            // Tests run as root, where the browser's own cage does not work; it sees pages of this
-            // machine only.
+            // Tests run as root, where Chromium's sandbox does not work. The browser only loads
+            // pages from this machine.
             "--no-sandbox",
             "--disable-gpu",
             "--disable-dev-shm-usage",
@@ -96,7 +104,7 @@ impl Browser {
             "--no-default-browser-check",
             "--no-proxy-server",
             "--password-store=basic",
-            // The cluster's own CA is not in its store.
+            // The browser does not trust the cluster's CA.
             "--ignore-certificate-errors",
             "--window-size=1280,900",
         ]);
@@ -106,24 +114,26 @@ impl Browser {
             command.stdin(Stdio::piped()).stdout(Stdio::piped()).process_group(0).spawn()?;
         let commands = child.stdin.take().context("its input")?;
 
-        let mut said = BufReader::new(child.stdout.take().context("its output")?);
-        let (tell, answers) = channel();
+        // Read the NUL-terminated messages on a thread, so that waiting for one can time out.
+        let mut reader = BufReader::new(child.stdout.take().context("its output")?);
+        let (sender, answers) = channel();
         std::thread::Builder::new().name("browser".into()).spawn(move || {
             loop {
                 let mut line = Vec::new();
-                match said.read_until(0, &mut line) {
+                match reader.read_until(0, &mut line) {
                     Ok(1..) => {}
                     Ok(0) | Err(_) => return,
                 }
 
                 line.pop();
                 let Ok(value) = serde_json::from_slice(&line) else { return };
-                if tell.send(value).is_err() {
+                if sender.send(value).is_err() {
                     return;
                 }
             }
         })?;
 
+        // Open a page, attach to it, and enable the events that report errors.
         let clock = SystemClock::new();
         let session = None;
         let complaints = Vec::new();
@@ -140,7 +150,9 @@ impl Browser {
         Ok(browser)
     }
 
-    /// One command of the protocol, and its answer.
+    /// Sends one DevTools command and returns its result.
+    ///
+    /// Fails if the browser reports an error, does not respond in time, or has exited.
     pub fn call(&mut self, method: &str, parameters: Value) -> anyhow::Result<Value> {
         self.next += 1;
         let mut command = json!({ "id": self.next, "method": method, "params": parameters });
@@ -155,27 +167,29 @@ impl Browser {
             .and_then(|()| self.commands.flush())
             .context("the browser has ended")?;
 
+        // Wait for the response with this command's id, and inspect the events that arrive before
+        // it.
         loop {
-            let answer = match self.answers.recv_timeout(ANSWER_WITHIN) {
-                Ok(answer) => answer,
+            let message = match self.answers.recv_timeout(ANSWER_WITHIN) {
+                Ok(message) => message,
                 Err(RecvTimeoutError::Timeout) => {
                     bail!("{method}: no answer within {ANSWER_WITHIN:?}")
                 }
                 Err(RecvTimeoutError::Disconnected) => bail!("{method}: the browser has ended"),
             };
 
-            if answer["id"] != json!(self.next) {
-                self.note(&answer);
+            if message["id"] != json!(self.next) {
+                self.note(&message);
                 continue;
             }
 
-            ensure!(answer["error"].is_null(), "{method}: {}", answer["error"]);
-            return Ok(answer["result"].clone());
+            ensure!(message["error"].is_null(), "{method}: {}", message["error"]);
+            return Ok(message["result"].clone());
         }
     }
 
-    /// Keeps what is a complaint about the page itself. That a master which was killed cannot be
-    /// reached is none.
+    /// Records `event` if it reports an error in the page itself. Network errors are ignored,
+    /// because tests kill masters on purpose.
     fn note(&mut self, event: &Value) {
         let entry = &event["params"]["entry"];
         match event["method"].as_str() {
@@ -187,31 +201,38 @@ impl Browser {
         }
     }
 
-    /// What the browser complained about since it was asked.
+    /// Returns and clears the script errors and policy violations that the browser has reported
+    /// since the last call.
     pub fn complaints(&mut self) -> Vec<String> {
         std::mem::take(&mut self.complaints)
     }
 
-    /// Opens an address, as by typing it in, and waits until it is there.
+    /// Navigates to `address` and waits until the page has loaded.
+    ///
+    /// Fails if the navigation fails or the page does not load in time.
     pub fn open(&mut self, address: &str) -> anyhow::Result<()> {
-        let went = self.call("Page.navigate", json!({ "url": address }))?;
-        ensure!(went["errorText"].is_null(), "{address}: {}", went["errorText"]);
+        let navigation = self.call("Page.navigate", json!({ "url": address }))?;
+        ensure!(navigation["errorText"].is_null(), "{address}: {}", navigation["errorText"]);
         self.wait(&format!("{address} to be there"), "document.readyState === 'complete'")
     }
 
-    /// What an expression of the page's script language is.
+    /// Evaluates a JavaScript expression in the page and returns its value.
+    ///
+    /// Fails if the expression throws or the browser does not respond.
     pub fn value(&mut self, expression: &str) -> anyhow::Result<Value> {
-        let asked = json!({ "expression": expression, "returnByValue": true });
-        let answer = self.call("Runtime.evaluate", asked)?;
+        let parameters = json!({ "expression": expression, "returnByValue": true });
+        let response = self.call("Runtime.evaluate", parameters)?;
         ensure!(
-            answer["exceptionDetails"].is_null(),
+            response["exceptionDetails"].is_null(),
             "{expression}: {}",
-            answer["exceptionDetails"]
+            response["exceptionDetails"]
         );
-        Ok(answer["result"]["value"].clone())
+        Ok(response["result"]["value"].clone())
     }
 
-    /// All that the page says, as it is laid out.
+    /// Returns the visible text of the page.
+    ///
+    /// Fails if the browser does not respond.
     pub fn text(&mut self) -> anyhow::Result<String> {
         Ok(self
             .value("document.body ? document.body.innerText : ''")?
@@ -220,36 +241,42 @@ impl Browser {
             .to_owned())
     }
 
-    /// Waits until an expression is true. A page that is just being left has no answer, and is
-    /// asked again.
-    pub fn wait(&mut self, what: &str, expression: &str) -> anyhow::Result<()> {
+    /// Waits until the JavaScript `expression` is true. Evaluation errors are retried, because they
+    /// occur while the browser navigates.
+    ///
+    /// Fails after a minute, with `description` and the page's text in the message.
+    pub fn wait(&mut self, description: &str, expression: &str) -> anyhow::Result<()> {
         let begun = self.clock.monotonic();
         while self.clock.monotonic().saturating_sub(begun) < PATIENCE {
             if matches!(self.value(expression), Ok(Value::Bool(true))) {
                 return Ok(());
             }
-            // What the browser tells meanwhile is heard; it is asked again soon.
+            // Use the pause before the next check to receive the browser's events.
             if let Ok(event) = self.answers.recv_timeout(LOOK) {
                 self.note(&event);
             }
         }
 
         bail!(
-            "waited {PATIENCE:?} for {what} in vain; the page says:\n{}",
+            "waited {PATIENCE:?} for {description} in vain; the page says:\n{}",
             self.text().unwrap_or_default()
         )
     }
 
-    /// Waits until the page is there and says `text`.
+    /// Waits until the page has loaded and contains `text`.
+    ///
+    /// Fails if that does not happen within a minute.
     pub fn wait_for(&mut self, text: &str) -> anyhow::Result<()> {
-        let said = format!(
+        let condition = format!(
             "document.readyState === 'complete' && document.body.innerText.includes({})",
             json!(text)
         );
-        self.wait(&format!("{text:?}"), &said)
+        self.wait(&format!("{text:?}"), &condition)
     }
 
-    /// Presses a key that writes nothing.
+    /// Presses and releases `key`, which must be `"Tab"`, `"Enter"` or `" "`.
+    ///
+    /// Fails for any other key, or if the browser does not respond.
     pub fn press(&mut self, key: &str) -> anyhow::Result<()> {
         let (code, text) = match key {
             "Tab" => (9, None),
@@ -271,15 +298,17 @@ impl Browser {
         self.call("Input.dispatchKeyEvent", up).map(drop)
     }
 
-    /// Goes on with Tab until what `selector` names has the focus, and can be seen to have it.
+    /// Presses Tab until an element that matches the CSS `selector` has the focus.
+    ///
+    /// Fails if no such element is reached, or if the element shows no focus ring.
     pub fn tab_to(&mut self, selector: &str) -> anyhow::Result<()> {
-        let has = format!(
+        let has_focus = format!(
             "!!document.activeElement && document.activeElement.matches({})",
             json!(selector)
         );
 
         for _ in 0..TABS_MAX {
-            if self.value(&has)? == json!(true) {
+            if self.value(&has_focus)? == json!(true) {
                 let ring = "getComputedStyle(document.activeElement).outlineStyle";
                 ensure!(
                     self.value(ring)? != json!("none"),
@@ -293,12 +322,16 @@ impl Browser {
         bail!("{TABS_MAX} times Tab do not reach {selector}; the page says:\n{}", self.text()?)
     }
 
-    /// Types text into what has the focus.
+    /// Types `text` into the focused element.
+    ///
+    /// Fails if the browser does not respond.
     pub fn type_in(&mut self, text: &str) -> anyhow::Result<()> {
         self.call("Input.insertText", json!({ "text": text })).map(drop)
     }
 
-    /// Shows pages in the dark or the light scheme, on a screen of this width in pixels.
+    /// Emulates a screen that is `width` pixels wide, with the dark or the light colour scheme.
+    ///
+    /// Fails if the browser does not respond.
     pub fn look(&mut self, is_dark: bool, width: u32) -> anyhow::Result<()> {
         let scheme = if is_dark { "dark" } else { "light" };
         let features = json!({ "features": [{ "name": "prefers-color-scheme", "value": scheme }] });
@@ -308,7 +341,9 @@ impl Browser {
         self.call("Emulation.setDeviceMetricsOverride", screen).map(drop)
     }
 
-    /// Writes what the page looks like, all of it, as PNG.
+    /// Saves a PNG screenshot of the whole page to `file`.
+    ///
+    /// Fails if the browser returns no image or the file cannot be written.
     pub fn photograph(&mut self, file: &Path) -> anyhow::Result<()> {
         let shot = self.call("Page.captureScreenshot", json!({ "captureBeyondViewport": true }))?;
         let text = shot["data"].as_str().context("a picture")?;

@@ -9,7 +9,8 @@ use saltern_lab::fleet::process::MEMBER_VARIABLE;
 use std::io::ErrorKind;
 use std::path::Path;
 
-/// Wraps the shell commands `script` so that they record their start and end in `log`.
+/// Returns a shell command that runs `script` and appends a line to the file `log` before and after
+/// it. The lines name the minion that runs the command.
 pub fn record(log: &Path, script: &str) -> String {
     let log = log.display();
     format!(
@@ -17,10 +18,13 @@ pub fn record(log: &Path, script: &str) -> String {
     )
 }
 
-/// Reads the executions in `log`, in the order of their starts. A missing file has none.
+/// Reads the executions of a job from `log`, in the order of their starts. A missing file has none.
+/// Start and end are line numbers.
 ///
-/// An execution that was killed, or still runs, has `end == start`: that is the last time at which
-/// it is known to have run.
+/// An execution that was killed, or is still running, has `end == start`. That is the last time at
+/// which it is known to have run.
+///
+/// Fails if the file cannot be read, has an unknown line, or has an end without a start.
 pub fn read(log: &Path) -> anyhow::Result<Vec<Execution>> {
     let text = match std::fs::read_to_string(log) {
         Ok(text) => text,

@@ -1,12 +1,12 @@
-//! The fault points of a running process: armed, cleared and counted through its control socket.
+//! Controls the fault points of a running master or minion. A fault point is a named place in the
+//! code where a test can make the process fail.
 //!
-//! ```text
-//!   World ── SALTERN_FAULT_SOCKET=directory/faults.sock ─▶ process      Control::of(directory).arm("log.sync.after=abort@3")
-//!         ── environment.insert(FAULTS, "…") ─────────▶ its next start, for what happens before a test can connect
-//! ```
+//! Every process of a test cluster listens on the control socket that `SALTERN_FAULT_SOCKET` names.
+//! A test arms a fault with, for example, `FaultControl::of(dir).arm("log.sync.after=abort@3")`.
+//! Arming fails unless the process acknowledges it. A fault that must happen before a test can
+//! connect is instead put into the variable [`FAULTS`] for the next start of the process.
 //!
-//! What a process says when a fault happens, [`seen`] finds in its log. **It refuses** to take a
-//! fault for armed that the process did not acknowledge.
+//! A process logs each fault that happens, and [`count_fired`] counts those log lines.
 
 use anyhow::{Context, ensure};
 use saltern_lab::fleet::{DIR_PLACEHOLDER, Environment};
@@ -16,72 +16,86 @@ use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// Environment variable with faults that are armed from the start, separated by `;`.
+/// The environment variable that lists the faults to arm at start-up, separated by `;`.
 pub const FAULTS: &str = "SALTERN_FAULTS";
 
-/// Environment variable with the path of the control socket.
+/// The environment variable that holds the path of the socket for controlling faults.
 pub const FAULT_SOCKET: &str = "SALTERN_FAULT_SOCKET";
 
-/// How long a process may take to answer a line. Its control thread only waits for a processor.
+/// The maximum time that a process may take to answer a control command. Its control thread only
+/// has to wait for CPU time.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What every process of a [`World`](super::World) gets.
+/// Returns the environment that makes a process of a test cluster listen for fault commands on
+/// `faults.sock` in its own directory.
 pub fn environment() -> Environment {
     Environment::from([(FAULT_SOCKET.into(), format!("{DIR_PLACEHOLDER}/faults.sock"))])
 }
 
-/// The control socket of one member.
+/// A client for the socket that controls the fault points of one master or minion.
 #[derive(Debug, Clone)]
 pub struct Control {
     socket: PathBuf,
 }
 
 impl Control {
-    /// The control socket of the member in `dir`.
+    /// Returns the client for the master or minion whose directory is `dir`.
     pub fn of(dir: &Path) -> Self {
         Self { socket: dir.join("faults.sock") }
     }
 
-    /// Arms a fault, e.g. `log.sync.after=abort@3`. A supervisor's fault is armed at its minion:
-    /// `job.run.before=abort@3` happens in the third supervisor that starts from now on.
+    /// Arms a fault. For example, `log.sync.after=abort@3` aborts the process the third time that
+    /// it passes the point `log.sync.after`.
+    ///
+    /// A fault in a job's supervisor process is armed at its minion. `job.run.before=abort@3`
+    /// happens in the third supervisor that starts from now on.
+    ///
+    /// Fails if the process cannot be reached or rejects `spec`.
     pub fn arm(&self, spec: &str) -> anyhow::Result<()> {
-        let answer = self.ask(&format!("arm {spec}"))?;
-        ensure!(answer == "ok", "{}: {answer}", self.socket.display());
+        let reply = self.ask(&format!("arm {spec}"))?;
+        ensure!(reply == "ok", "{}: {reply}", self.socket.display());
         Ok(())
     }
 
-    /// Disarms everything.
+    /// Disarms all faults of the process.
+    ///
+    /// Fails if the process cannot be reached or does not acknowledge.
     pub fn clear(&self) -> anyhow::Result<()> {
-        let answer = self.ask("clear")?;
-        ensure!(answer == "ok", "{}: {answer}", self.socket.display());
+        let reply = self.ask("clear")?;
+        ensure!(reply == "ok", "{}: {reply}", self.socket.display());
         Ok(())
     }
 
-    /// How often the process passed each point since it started.
+    /// Returns how often the process has passed each fault point since it started, by the point's
+    /// name.
+    ///
+    /// Fails if the process cannot be reached or its reply is malformed.
     pub fn hits(&self) -> anyhow::Result<BTreeMap<String, u64>> {
-        let answer = self.ask("list")?;
-        let row = |row: &str| {
-            Some((row.split_once('=')?.0.to_owned(), row.split_once('=')?.1.parse().ok()?))
+        let reply = self.ask("list")?;
+        let parse_count = |pair: &str| {
+            let (name, count) = pair.split_once('=')?;
+            Some((name.to_owned(), count.parse().ok()?))
         };
-        answer
+        reply
             .split(' ')
-            .map(|text| row(text).with_context(|| format!("{text:?} is no count of hits")))
+            .map(|text| parse_count(text).with_context(|| format!("{text:?} is no count of hits")))
             .collect()
     }
 
+    /// Sends one command line to the control socket and returns the reply line.
     fn ask(&self, line: &str) -> anyhow::Result<String> {
-        let said = || format!("{}: {line}", self.socket.display());
-        let mut stream = UnixStream::connect(&self.socket).with_context(said)?;
-        stream.set_read_timeout(Some(ANSWER_TIMEOUT)).with_context(said)?;
-        stream.write_all(format!("{line}\n").as_bytes()).with_context(said)?;
-        let mut answer = String::new();
-        BufReader::new(stream).read_line(&mut answer).with_context(said)?;
-        ensure!(!answer.is_empty(), "{}: no answer", said());
-        Ok(answer.trim().to_owned())
+        let context = || format!("{}: {line}", self.socket.display());
+        let mut stream = UnixStream::connect(&self.socket).with_context(context)?;
+        stream.set_read_timeout(Some(ANSWER_TIMEOUT)).with_context(context)?;
+        stream.write_all(format!("{line}\n").as_bytes()).with_context(context)?;
+        let mut reply = String::new();
+        BufReader::new(stream).read_line(&mut reply).with_context(context)?;
+        ensure!(!reply.is_empty(), "{}: no answer", context());
+        Ok(reply.trim().to_owned())
     }
 }
 
-/// How often the point `name` said in `log` that its fault happened.
+/// Returns how often the fault at the point `name` has fired, according to the process's `log`.
 pub fn seen(log: &str, name: &str) -> usize {
     let line = format!("fault point {name}: ");
     log.lines().filter(|found| found.contains(&line)).count()

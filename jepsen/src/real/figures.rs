@@ -1,4 +1,4 @@
-//! What a running master counts, read from its metrics.
+//! Reads the metrics of a running master in a test cluster.
 
 use super::{SETTLE, World};
 use anyhow::Context;
@@ -6,20 +6,24 @@ use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
-/// How long a master may take to answer.
+/// The maximum time that a master may take to serve its metrics.
 const READ_WITHIN: Duration = Duration::from_secs(10);
 
-/// Pause between two looks.
+/// The pause between two reads of a metric.
 const LOOK: Duration = Duration::from_millis(100);
 
 impl World {
-    /// A figure of a master's metrics, by its whole name with its labels.
+    /// Returns the value of a Prometheus metric from the master with index `master`. `name` is the
+    /// full name, including any labels.
+    ///
+    /// Fails if the master does not respond or has no such metric.
     pub fn figure(&self, master: usize, name: &str) -> anyhow::Result<f64> {
         let mut stream = UnixStream::connect(self.cluster.fleet.masters[master].socket())?;
         stream.set_read_timeout(Some(READ_WITHIN))?;
         stream.write_all(b"GET /metrics HTTP/1.1\r\nHost: master\r\nConnection: close\r\n\r\n")?;
         let mut text = String::new();
         stream.read_to_string(&mut text)?;
+
         let line = text
             .lines()
             .find(|line| line.strip_prefix(name).is_some_and(|rest| rest.starts_with(' ')));
@@ -29,26 +33,28 @@ impl World {
         Ok(value.parse()?)
     }
 
-    /// Waits until so many minions hold a second session, at any of the masters, which all have to
-    /// run.
+    /// Waits until the masters together hold standby sessions (a minion's second session) for at
+    /// least `minions` minions.
+    ///
+    /// Fails if any master is not running, or if the sessions do not appear within a minute.
     pub async fn wait_for_second_sessions(&self, minions: usize) -> anyhow::Result<()> {
-        let mut seen = 0.0;
-        let look = async {
+        let mut standby_count = 0.0;
+        let poll = async {
             loop {
                 let masters = 0..self.cluster.fleet.masters.len();
                 let counts: anyhow::Result<Vec<f64>> =
                     masters.map(|master| self.figure(master, "saltern_sessions_standby")).collect();
-                seen = counts?.into_iter().sum();
-                if seen >= minions as f64 {
+                standby_count = counts?.into_iter().sum();
+                if standby_count >= minions as f64 {
                     return Ok(());
                 }
                 tokio::time::sleep(LOOK).await;
             }
         };
 
-        let waited = tokio::time::timeout(SETTLE, look).await;
+        let waited = tokio::time::timeout(SETTLE, poll).await;
         waited.unwrap_or_else(|_| {
-            Err(anyhow::anyhow!("only {seen} of {minions} have a second session"))
+            Err(anyhow::anyhow!("only {standby_count} of {minions} have a second session"))
         })
     }
 }

@@ -1,5 +1,5 @@
-//! Mixes: which workloads run while which nemeses strike, under a name.
-//! `saltern-jepsen real --list` prints them.
+//! The mixes. A mix is a named combination of workloads (clients) and nemeses (fault injectors)
+//! that run together. `saltern-jepsen real --list` prints all mixes.
 
 use super::nemesis::Nemesis;
 use super::nemesis::choreography::{Etcd, Nats};
@@ -26,35 +26,39 @@ use super::workload::Workload::{
 };
 use std::ops::Range;
 
-/// Log entries between two snapshots where they are not the point: a few of them in each run.
+/// The default number of log entries between two snapshots. It gives a few snapshots in each run.
 const SNAPSHOT_ENTRIES: u64 = 2_000;
 
-/// The same where they are: one every second or two of the load. A master that lags by two of them
-/// is sent one, and the log is gone one and two remainders later.
+/// The number of log entries between two snapshots in mixes that stress snapshots. Under load this
+/// gives a snapshot every second or two. A master that lags by two such intervals is sent a
+/// snapshot, and the log entries that it lacks are purged shortly after.
 const SNAPSHOT_ENTRIES_LOW: u64 = 120;
 
-/// A mix.
+/// A named test scenario: the workloads to run, the faults to inject meanwhile, and the set-up that
+/// they need.
 pub struct Mix {
-    /// Its name.
+    /// The name that selects the mix on the command line.
     pub name: &'static str,
-    /// In words.
+    /// A one-line description of the mix.
     pub about: &'static str,
-    /// Clients.
+    /// The client workloads that run during the faults.
     pub workloads: &'static [Workload],
-    /// Makes the nemeses.
+    /// A function that creates the mix's nemeses (fault injectors).
     pub nemeses: fn() -> Vec<Box<dyn Nemesis>>,
-    /// What links the hosts.
+    /// The kind of network that connects the hosts.
     pub wires: Wires,
-    /// Log entries between two snapshots. A quarter as many stay below one.
+    /// The number of log entries between two snapshots. A quarter as many are retained before each
+    /// snapshot.
     pub snapshot_entries: u64,
-    /// Whether disks of their own are needed, also without power loss.
+    /// Whether the hosts need their own virtual disks, even without the `--power` option.
     pub disks: bool,
-    /// Whether the masters' clocks can be turned.
+    /// Whether the masters' wall clocks must be adjustable.
     pub clocks: bool,
-    /// How long the cluster is left alone between two strikes, in milliseconds; drawn from here.
+    /// The range from which the pause between two faults is drawn, in milliseconds.
     pub calm_ms: Range<u64>,
 }
 
+/// The default values for the fields of a mix.
 const PLAIN: Mix = Mix {
     name: "",
     about: "",
@@ -67,7 +71,7 @@ const PLAIN: Mix = Mix {
     calm_ms: 300..1_200,
 };
 
-/// All of them.
+/// Returns all mixes, each with its name, its workloads and the faults that it injects.
 pub fn all() -> Vec<Mix> {
     vec![
         Mix {
@@ -91,8 +95,8 @@ pub fn all() -> Vec<Mix> {
                     under jobs that are counted on disk",
             workloads: &[Registers, Jobs, Starts, Mine],
             nemeses: || {
-                let whom = [Who::Leader, Who::Follower, Who::Minority, Who::Majority, Who::All];
-                vec![Box::new(Kill::new(&whom, 200..1_500))]
+                let victims = [Who::Leader, Who::Follower, Who::Minority, Who::Majority, Who::All];
+                vec![Box::new(Kill::new(&victims, 200..1_500))]
             },
             ..PLAIN
         },
@@ -117,11 +121,11 @@ pub fn all() -> Vec<Mix> {
             about: "one master, a majority, all masters and a minion lose their power",
             workloads: &[Registers, Reads, Starts, Mine, Keys],
             nemeses: || {
-                let of = |who| Box::new(Power::of(&[who]));
+                let power_loss = |who| Box::new(Power::of(&[who]));
                 vec![
-                    of(Who::Leader),
-                    of(Who::Majority),
-                    of(Who::All),
+                    power_loss(Who::Leader),
+                    power_loss(Who::Majority),
+                    power_loss(Who::All),
                     Box::new(Power::of_a_minion()),
                 ]
             },
@@ -294,13 +298,14 @@ pub fn all() -> Vec<Mix> {
     ]
 }
 
-/// The mix of this name.
+/// Returns the mix with the given name, or `None` if there is none.
 pub fn named(name: &str) -> Option<Mix> {
     all().into_iter().find(|mix| mix.name == name)
 }
 
 impl Mix {
-    /// Its nemeses, and that of power where it is wanted.
+    /// Creates the mix's nemeses (fault injectors). If `power` is set, adds one that simulates
+    /// power loss.
     pub fn nemeses(&self, power: bool) -> Vec<Box<dyn Nemesis>> {
         let mut nemeses = (self.nemeses)();
         if power {
@@ -309,7 +314,7 @@ impl Mix {
         nemeses
     }
 
-    /// What stands in every master's configuration.
+    /// Returns the lines that this mix adds to every master's configuration file.
     pub fn master_extra(&self) -> String {
         let entries = self.snapshot_entries;
         let keep = self.snapshot_entries / 4;

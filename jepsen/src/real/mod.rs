@@ -1,9 +1,9 @@
-//! Whole clusters of real processes, as tests want them: brought up in a directory of their own,
-//! with helpers for tests.
+//! Clusters of real processes for tests. Each cluster lives in its own temporary directory.
 //!
-//! The processes are `ops/lab`'s [`Fleet`](saltern_lab::fleet::Fleet); this module adds what a test
-//! asks of them. Every wait is for a condition and has a deadline; every process dies with its
-//! [`World`]. Every process listens for faults ([`faults`]).
+//! The processes are managed by [`Fleet`](saltern_lab::fleet::Fleet) from `ops/lab`, and this
+//! module adds helpers for tests. Every wait is for a condition and has a deadline. All processes
+//! are killed when their [`RealCluster`] is dropped. Every process accepts injected faults (see
+//! [`faults`]).
 
 pub mod browser;
 pub mod disks;
@@ -33,73 +33,89 @@ use std::path::Path;
 use std::process::{Command, Output};
 use std::time::Duration;
 
-/// How long a burst may take to be settled after the last fault. A leader's election, a minion's
-/// move and a busy machine fit in many times.
+/// The time that tests allow a cluster to settle after the last fault, for example until all
+/// returns of a burst of jobs have arrived. It is many times what an election and a minion's
+/// failover take on a busy machine.
 pub const SETTLE: Duration = Duration::from_secs(60);
 
-/// Lines for the masters of a test that an election would spoil: a busy machine causes none with
-/// this timing.
+/// Configuration lines for masters in tests that an unplanned election would break. With these slow
+/// Raft timeouts, a busy machine causes no election.
 pub const CALM: &str = "heartbeat_ms: 200\nelection_ms_min: 1000\nelection_ms_max: 1500\n";
 
-/// A cluster and the directory it lives in.
+/// A test cluster of real master and minion processes in a temporary directory. Dropping it kills
+/// the processes and removes the directory.
 pub struct World {
-    /// The cluster. Declared first, so that its processes end before the directory goes.
+    /// The running processes. This field is declared first, so that the processes are killed before
+    /// the directory is removed.
     pub cluster: Cluster,
-    /// Its directory.
+    /// The temporary directory that holds all files of the cluster.
     pub dir: tempfile::TempDir,
 }
 
-/// What a test wants.
+/// The options for starting a test cluster of real processes.
 #[derive(Debug, Clone, Default)]
 pub struct Wish {
-    /// Masters.
+    /// The number of masters.
     pub masters: usize,
-    /// Minions; accepted and connected when the world is up.
+    /// The number of minions. They are accepted and connected once the cluster has started.
     pub minions: usize,
-    /// Region labels, given to the masters in turn.
+    /// The region labels, which are assigned to the masters round-robin.
     pub regions: Vec<String>,
-    /// How far the regions are from each other.
+    /// The simulated network distances between the regions, if any.
     pub distances: Option<Distances>,
-    /// Lines for every master's configuration.
+    /// Extra lines for every master's configuration file.
     pub master_extra: String,
     /// The limit of each master's memory (`RLIMIT_DATA`), in bytes.
     pub master_data_bytes_max: Option<u64>,
-    /// Lines for every minion's configuration.
+    /// Extra lines for every minion's configuration file.
     pub minion_extra: String,
 }
 
 impl World {
-    /// Brings up masters and minions.
+    /// Starts a cluster with the given numbers of masters and minions, and waits until the minions
+    /// are connected.
+    ///
+    /// Fails if the cluster does not come up.
     pub async fn up(masters: usize, minions: usize) -> anyhow::Result<Self> {
         Self::of(Wish { masters, minions, ..Wish::default() }).await
     }
 
-    /// Brings up minions, and masters with the timing [`CALM`].
+    /// Starts a cluster whose masters have slow Raft timeouts ([`SLOW_ELECTIONS`]), so that a busy
+    /// machine causes no election.
+    ///
+    /// Fails if the cluster does not come up.
     pub async fn calm(masters: usize, minions: usize) -> anyhow::Result<Self> {
         Self::of(Wish { masters, minions, master_extra: CALM.into(), ..Wish::default() }).await
     }
 
-    /// Brings up what is wished for.
-    pub async fn of(wish: Wish) -> anyhow::Result<Self> {
+    /// Starts a cluster with the given options, and waits until its minions are connected.
+    ///
+    /// Fails if the temporary directory cannot be created or the cluster does not come up.
+    pub async fn of(options: Wish) -> anyhow::Result<Self> {
         let dir = tempfile::Builder::new().prefix("saltern-test-").tempdir()?;
-        let plan = plan(&wish, dir.path());
+        let plan = plan(&options, dir.path());
         let cluster = Cluster::bring_up(plan, &mut |_| {}).await?;
         Ok(Self { cluster, dir })
     }
 
-    /// Brings up the masters only; the test starts the minions.
-    pub async fn masters_of(wish: Wish) -> anyhow::Result<Self> {
+    /// Starts only the masters of a cluster with the given options. The test starts the minions
+    /// itself.
+    ///
+    /// Fails if the temporary directory cannot be created or the masters do not come up.
+    pub async fn masters_of(options: Wish) -> anyhow::Result<Self> {
         let dir = tempfile::Builder::new().prefix("saltern-test-").tempdir()?;
-        let plan = plan(&wish, dir.path());
+        let plan = plan(&options, dir.path());
         let cluster = Cluster::bring_up_masters(plan, &mut |_| {}).await?;
         Ok(Self { cluster, dir })
     }
 
-    /// The number of the master that leads, as soon as master `asked` knows one.
-    pub async fn leader(&self, asked: usize) -> anyhow::Result<usize> {
+    /// Returns the index of the leader, as soon as the master with index `via` reports one.
+    ///
+    /// Fails if that master reports no leader within [`SETTLE_TIMEOUT`].
+    pub async fn leader(&self, via: usize) -> anyhow::Result<usize> {
         let leader = eventually(async || {
             let status =
-                self.cluster.client(asked).get::<ClusterStatus>("/v1/cluster/status", "").await?;
+                self.cluster.client(via).get::<ClusterStatus>("/v1/cluster/status", "").await?;
             status.value.leader.context("no master leads")
         })
         .await?;
@@ -107,10 +123,13 @@ impl World {
         number.context("the leader is one of ours")
     }
 
-    /// The number of the master that `minion` is attached to, as soon as master `asked` knows one.
-    pub async fn master_of(&self, asked: usize, minion: &str) -> anyhow::Result<usize> {
+    /// Returns the index of the master that `minion` is attached to, as soon as the master with
+    /// index `via` reports the minion as connected.
+    ///
+    /// Fails if that does not happen within [`SETTLE_TIMEOUT`].
+    pub async fn master_of(&self, via: usize, minion: &str) -> anyhow::Result<usize> {
         let name = eventually(async || {
-            let list = self.cluster.client(asked).get::<MinionList>("/v1/minions", "").await?;
+            let list = self.cluster.client(via).get::<MinionList>("/v1/minions", "").await?;
             let view = list.value.minions.into_iter().find(|view| view.id.as_str() == minion);
             let view = view.with_context(|| format!("{minion} is not in the list"))?;
             anyhow::ensure!(
@@ -125,30 +144,41 @@ impl World {
         number.context("its master is one of ours")
     }
 
-    /// Kills a master with -9.
+    /// Kills the master with index `number` with SIGKILL.
+    ///
+    /// Fails if that master is not running.
     pub fn kill_master(&mut self, number: usize) -> anyhow::Result<()> {
         let process = self.cluster.fleet.masters[number].process.take();
         process.with_context(|| format!("master {} is not running", number + 1))?.kill();
         Ok(())
     }
 
-    /// Starts a master that was killed.
+    /// Restarts the master with index `number` after it was killed.
+    ///
+    /// Fails if the process cannot be started.
     pub fn start_master(&mut self, number: usize) -> anyhow::Result<()> {
         Ok(self.cluster.fleet.start_master(number)?)
     }
 
-    /// The faults of a running minion, and of the supervisors that it starts.
+    /// Returns the handle for injecting faults into the running minion with index `number`, and
+    /// into the job supervisors that it starts.
     pub fn faults_of_minion(&self, number: usize) -> Control {
         Control::of(&self.cluster.fleet.minions[number].dir)
     }
 
-    /// A burst whose marks stand in a directory of this world.
+    /// Prepares a burst, which is a series of jobs that each run for `seconds` and leave a mark on
+    /// disk. The marks go into the cluster's subdirectory `name`.
+    ///
+    /// Fails if that directory cannot be created.
     pub fn burst(&self, name: &str, seconds: f64) -> anyhow::Result<Burst> {
         Ok(Burst::new(&self.dir.path().join(name), seconds)?)
     }
 
-    /// Waits until the burst is settled at each of these masters, and checks that all of them hold
-    /// the same.
+    /// Waits until each of the `masters` has all outcomes of the burst's jobs, and returns the
+    /// tally of those outcomes.
+    ///
+    /// Fails if a master does not get there within [`SETTLE_TIMEOUT`], if the masters hold
+    /// different returns, or if `masters` is empty.
     pub async fn settle(&self, burst: &Burst, masters: &[usize]) -> anyhow::Result<Tally> {
         let mut first: Option<Tally> = None;
         for number in masters {
@@ -170,7 +200,10 @@ impl World {
         first.context("at least one master is asked")
     }
 
-    /// Runs `saltern` with its API at these masters.
+    /// Runs the `saltern` CLI against the masters with the given indexes, and returns its output
+    /// and exit status.
+    ///
+    /// Fails only if the program cannot be started.
     pub fn saltern(&self, masters: &[usize], arguments: &[&str]) -> anyhow::Result<Output> {
         let sockets = masters.iter().map(|number| self.cluster.fleet.masters[*number].socket());
         let servers: Vec<String> =
@@ -181,22 +214,26 @@ impl World {
     }
 }
 
-fn plan(wish: &Wish, dir: &Path) -> Plan {
+/// Converts the test's options into the lab's plan for a cluster in `dir`, with fault injection
+/// enabled.
+fn plan(options: &Wish, dir: &Path) -> Plan {
     Plan {
-        masters: wish.masters,
-        minions: wish.minions,
-        regions: wish.regions.clone(),
-        distances: wish.distances.clone(),
+        masters: options.masters,
+        minions: options.minions,
+        regions: options.regions.clone(),
+        distances: options.distances.clone(),
         dir: dir.to_path_buf(),
-        master_extra: wish.master_extra.clone(),
-        master_data_bytes_max: wish.master_data_bytes_max,
-        minion_extra: wish.minion_extra.clone(),
+        master_extra: options.master_extra.clone(),
+        master_data_bytes_max: options.master_data_bytes_max,
+        minion_extra: options.minion_extra.clone(),
         environment: faults::environment(),
         ..Plan::default()
     }
 }
 
-/// Waits until `check` passes, for [`SETTLE`] at most; fails with what it said last.
+/// Calls `check` every 100 ms until it succeeds, and returns its result.
+///
+/// Fails with the last error of `check` after [`SETTLE_TIMEOUT`].
 pub async fn eventually<T>(mut check: impl AsyncFnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
     let mut deadline = std::pin::pin!(tokio::time::sleep(SETTLE));
     loop {
@@ -211,14 +248,15 @@ pub async fn eventually<T>(mut check: impl AsyncFnMut() -> anyhow::Result<T>) ->
     }
 }
 
-/// What a command printed, both streams, for messages.
+/// Formats a command's exit code, stdout and stderr for use in an assertion message.
 pub fn said(output: &Output) -> String {
     let out = String::from_utf8_lossy(&output.stdout);
     let err = String::from_utf8_lossy(&output.stderr);
     format!("exit {:?}\nstdout: {out}\nstderr: {err}", output.status.code())
 }
 
-/// Asserts that a tally is exact, and says what is not.
+/// Asserts that a job targeted `targeted` minions and that all of them returned, with no return
+/// lost and no job started twice. `context` prefixes the panic message.
 pub fn assert_exact(tally: &Tally, targeted: usize, context: &str) {
     assert_eq!(tally.targeted, targeted, "{context}: targeted");
     assert!(tally.lost.is_empty(), "{context}: lost {:?}", tally.lost);

@@ -1,4 +1,5 @@
-//! What a run did and found: for people, and as one line of JSON for `saltern-jepsen results`.
+//! The report of a run on real processes. It can be printed as text, or as one line of JSON for
+//! `saltern-jepsen results`.
 
 use super::mix::Mix;
 use super::net::impairments::Felt;
@@ -13,89 +14,94 @@ use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// Violations that are printed; the rest are counted.
+/// The maximum number of violations that a report prints. The rest are only counted.
 const SHOWN_MAX: usize = 20;
 
-/// Letters of a violation in the line for machines.
+/// The maximum length of a violation in the JSON summary, in characters.
 const LETTERS_MAX: usize = 400;
 
-/// How often one nemesis struck.
+/// The number of faults that one nemesis (fault injector) injected during a run.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Struck {
-    /// Faults that were made.
+    /// The number of faults that were injected.
     pub made: u32,
-    /// Those that were observed.
+    /// The number of injected faults whose effect was observed.
     pub observed: u32,
 }
 
-/// The result of a run.
+/// The results of one run of a mix on real processes.
 #[derive(Debug, Clone)]
 pub struct Report {
-    /// The mix.
+    /// The name of the mix (the set of workloads and faults) that ran.
     pub mix: &'static str,
-    /// What was asked for.
+    /// The options of the run.
     pub options: Options,
-    /// What was struck, by nemesis.
+    /// The numbers of injected and observed faults, by the name of the nemesis.
     pub struck: BTreeMap<String, Struck>,
-    /// What was left out, and why.
+    /// A reason for each nemesis that could not run on this machine.
     pub skipped: Vec<String>,
-    /// Clients' operations: carried out, and all.
+    /// The number of successful client requests, and the total number.
     pub operations: (usize, usize),
-    /// The same by kind.
+    /// The number of successful client requests and the total number, by kind of operation.
     pub kinds: BTreeMap<String, (usize, usize)>,
-    /// The same by phase.
+    /// The name of each phase, with its number of successful client requests and its total number.
     pub phases: Vec<(String, usize, usize)>,
-    /// Changes of the leader, with or without a fault.
+    /// The number of changes of leader, whether or not a fault caused them.
     pub failovers: usize,
-    /// Disks that lost their power.
+    /// The number of times that a disk lost power.
     pub power_cycles: u32,
-    /// What the weather did to packets, where there was any.
+    /// The counts of packets that the simulated bad network lost, duplicated or reordered, or
+    /// `None` if the mix has a normal network.
     pub weather: Option<Felt>,
-    /// How long nothing could be written, and minions had no master.
+    /// The measured times in which writes failed or minions had no master.
     pub availability: Availability,
-    /// Everything that is wrong.
+    /// The violations that the checkers found.
     pub violations: Vec<Violation>,
-    /// How long it took, with everything before and after.
+    /// The duration of the run, including set-up and the final reads.
     pub took: Duration,
-    /// The command that runs the same plan again.
+    /// The command that repeats the run with the same plan of faults.
     pub replay: String,
-    /// The directory of the run with logs and data, if it was kept.
+    /// The directory with the run's logs and data, if it was retained for debugging.
     pub kept: Option<PathBuf>,
 }
 
 impl Report {
-    /// Judges a history.
+    /// Checks the `history` of a run and builds its report.
     #[expect(clippy::too_many_arguments, reason = "everything that is known of a run, once")]
     pub fn new(
         mix: &Mix,
         options: &Options,
         history: &[Operation],
-        struck: BTreeMap<String, Struck>,
+        fault_counts: BTreeMap<String, Struck>,
         skipped: Vec<String>,
         power_cycles: u32,
         weather: Option<Felt>,
         took: Duration,
     ) -> Self {
+        // Count the client requests of each kind as (successful, total).
         let mut kinds: BTreeMap<String, (usize, usize)> = BTreeMap::new();
         for operation in history.iter().filter(|operation| operation.op.is_of_a_client()) {
-            let kind = kinds.entry(kind_of(&operation.op)).or_default();
-            kind.0 += usize::from(operation.ok);
-            kind.1 += 1;
+            let counts = kinds.entry(kind_of(&operation.op)).or_default();
+            counts.0 += usize::from(operation.ok);
+            counts.1 += 1;
         }
 
-        let operations = kinds.values().fold((0, 0), |all, kind| (all.0 + kind.0, all.1 + kind.1));
-        let led =
+        let succeeded = kinds.values().map(|(succeeded, _)| succeeded).sum::<usize>();
+        let total = kinds.values().map(|(_, total)| total).sum::<usize>();
+        let operations = (succeeded, total);
+
+        let leader_sightings =
             history.iter().filter(|operation| matches!(operation.op, Op::Leads { .. })).count();
         Self {
             mix: mix.name,
             options: options.clone(),
-            violations: judge(mix, history, &struck, &skipped),
-            struck,
+            violations: judge(mix, history, &fault_counts, &skipped),
+            struck: fault_counts,
             skipped,
             operations,
             kinds,
             phases: check::phases(history),
-            failovers: led.saturating_sub(1),
+            failovers: leader_sightings.saturating_sub(1),
             power_cycles,
             weather,
             availability: measure(history),
@@ -105,26 +111,35 @@ impl Report {
         }
     }
 
-    /// The judgement.
+    /// Returns the verdict that follows from the run's violations.
     pub fn verdict(&self) -> Verdict {
         Verdict::of(&self.violations)
     }
 
-    /// The run in one line, for `saltern-jepsen results`.
+    /// Returns a summary of the run as a JSON object, which `saltern-jepsen results` reads.
     pub fn summary(&self) -> Value {
-        let short = |violation: &Violation| {
+        let truncate = |violation: &Violation| {
             violation.to_string().chars().take(LETTERS_MAX).collect::<String>()
         };
-        let struck = self
-            .struck
-            .iter()
-            .map(|(name, row)| (name, json!({ "made": row.made, "observed": row.observed })));
-
-        let kinds = self.kinds.iter().map(|(kind, (done, all))| (kind, json!([done, all])));
-        let phases = self.phases.iter().map(|(phase, done, all)| (phase, json!([done, all])));
-        let weather = self.weather.map(|felt| {
-            json!({ "carried": felt.carried, "lost": felt.lost, "doubled": felt.doubled, "overtaken": felt.overtaken })
+        let fault_counts = self.struck.iter().map(|(name, counts)| {
+            (name, json!({ "made": counts.made, "observed": counts.observed }))
         });
+
+        let kinds =
+            self.kinds.iter().map(|(kind, (succeeded, total))| (kind, json!([succeeded, total])));
+        let phases =
+            self.phases.iter().map(|(phase, succeeded, total)| (phase, json!([succeeded, total])));
+        let weather = self.weather.map(|felt| {
+            json!({
+                "carried": felt.carried,
+                "lost": felt.lost,
+                "doubled": felt.doubled,
+                "overtaken": felt.overtaken,
+            })
+        });
+        let first_violations: Vec<_> =
+            self.violations.iter().take(SHOWN_MAX).map(truncate).collect();
+
         json!({
             "mix": self.mix,
             "seed": self.options.seed,
@@ -139,19 +154,19 @@ impl Report {
             "phases": phases.collect::<BTreeMap<_, _>>(),
             "failovers": self.failovers,
             "power_cycles": self.power_cycles,
-            "struck": struck.collect::<BTreeMap<_, _>>(),
+            "struck": fault_counts.collect::<BTreeMap<_, _>>(),
             "skipped": self.skipped,
             "weather": weather,
             "availability": self.availability,
             "violations": self.violations.len(),
-            "first_violations": self.violations.iter().take(SHOWN_MAX).map(short).collect::<Vec<_>>(),
+            "first_violations": first_violations,
             "took_s": (self.took.as_secs_f64() * 10.0).round() / 10.0,
             "replay": self.replay,
         })
     }
 }
 
-/// The word of a verdict.
+/// Returns the lowercase name of a verdict.
 fn word(verdict: Verdict) -> &'static str {
     match verdict {
         Verdict::Pass => "pass",
@@ -160,40 +175,42 @@ fn word(verdict: Verdict) -> &'static str {
     }
 }
 
-/// What an operation is called in its line.
+/// Returns the name of an operation's kind, as it appears in the JSON history.
 fn kind_of(op: &Op) -> String {
     let value = serde_json::to_value(op).unwrap_or_default();
     value["f"].as_str().unwrap_or("?").to_owned()
 }
 
-/// One line of gaps, if there are any.
-fn gap(f: &mut fmt::Formatter<'_>, name: &str, what: &str, gaps: &[u64]) -> fmt::Result {
+/// Writes one line with the percentiles of `gaps` (in milliseconds), labelled with `name` and
+/// `cause`. Writes nothing if `gaps` is empty.
+fn gap(f: &mut fmt::Formatter<'_>, name: &str, cause: &str, gaps: &[u64]) -> fmt::Result {
     let Some(Spread { count, p50, p99, max, .. }) = Spread::of(gaps) else { return Ok(()) };
-    writeln!(f, "{name}, {what}: p50 {p50} ms, p99 {p99} ms, max {max} ms of {count}")
+    writeln!(f, "{name}, {cause}: p50 {p50} ms, p99 {p99} ms, max {max} ms of {count}")
 }
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (done, all) = self.operations;
+        let (succeeded, total) = self.operations;
         writeln!(
             f,
-            "{done} of {all} operations carried out; {} changes of leader, {} power cycles",
+            "{succeeded} of {total} operations carried out; {} changes of leader, {} power cycles",
             self.failovers, self.power_cycles
         )?;
-        for (kind, (done, all)) in &self.kinds {
-            writeln!(f, "  {kind:<16}{done:>8} of {all}")?;
+        for (kind, (succeeded, total)) in &self.kinds {
+            writeln!(f, "  {kind:<16}{succeeded:>8} of {total}")?;
         }
 
-        for (phase, done, all) in &self.phases {
-            writeln!(f, "phase {phase}: {done} of {all} operations carried out")?;
+        for (phase, succeeded, total) in &self.phases {
+            writeln!(f, "phase {phase}: {succeeded} of {total} operations carried out")?;
         }
 
-        for (name, row) in &self.struck {
-            writeln!(f, "nemesis {name}: {} faults, {} observed", row.made, row.observed)?;
+        // List the faults that were injected or skipped.
+        for (name, counts) in &self.struck {
+            writeln!(f, "nemesis {name}: {} faults, {} observed", counts.made, counts.observed)?;
         }
 
-        for cause in &self.skipped {
-            writeln!(f, "skipped: {cause}")?;
+        for reason in &self.skipped {
+            writeln!(f, "skipped: {reason}")?;
         }
 
         if let Some(Felt { carried, lost, doubled, overtaken, dropped }) = self.weather {
@@ -204,6 +221,7 @@ impl fmt::Display for Report {
             )?;
         }
 
+        // Show how long writes failed and how long minions had no master.
         let gaps = &self.availability;
         gap(f, "write gap", "forced changes of leader", &gaps.failover_gaps_ms)?;
         gap(f, "write gap", "the leader killed alone", &gaps.leader_killed_write_gaps_ms)?;
@@ -224,11 +242,12 @@ impl fmt::Display for Report {
         if self.violations.len() > SHOWN_MAX {
             writeln!(f, "… and {} more", self.violations.len() - SHOWN_MAX)?;
         }
-        if let Some(kept) = &self.kept {
-            writeln!(f, "logs and data are kept in {}", kept.display())?;
+        if let Some(dir) = &self.kept {
+            writeln!(f, "logs and data are kept in {}", dir.display())?;
         }
 
-        let again = if self.verdict() == Verdict::Pass {
+        // End with the verdict. Unless the run passed, add the command that repeats it.
+        let replay_hint = if self.verdict() == Verdict::Pass {
             String::new()
         } else {
             format!("; again: {}", self.replay)
@@ -238,7 +257,7 @@ impl fmt::Display for Report {
         let took = self.took.as_secs_f64();
         write!(
             f,
-            "{mix}, seed {seed}: {} ({took:.1} s){again}",
+            "{mix}, seed {seed}: {} ({took:.1} s){replay_hint}",
             word(self.verdict()).to_uppercase()
         )
     }

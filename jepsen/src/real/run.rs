@@ -1,15 +1,15 @@
-//! One run of a mix: everything comes up, clients work, nemeses strike, everything heals, and every
-//! node is read.
+//! Runs one mix (a set of workloads and faults) on real processes and checks the resulting history.
 //!
-//! ```text
-//!   quiet ─▶ faults: strike after strike, under load ─▶ healed, under load ─▶ clients end ─▶ final reads on every node ─▶ judge
-//! ```
+//! After the cluster has started, clients work through three phases: a quiet one, one with fault
+//! after fault, and one in which everything has healed. Then the clients stop, every master's data
+//! is read, and the checkers run.
 //!
-//! **It refuses** to call a run good in which a fault that was asked for was not observed or cannot
-//! be made here, fewer than 30 % of the operations of a phase or of a kind were carried out,
-//! nothing came of a workload, or the outcome of a write stayed unknown. What the seed decides is
-//! the plan; processes, disks and networks take their own time, so a second run of one seed is
-//! another run of the same plan.
+//! A run does not pass if a requested fault was not observed or is impossible on this machine, if
+//! fewer than 30 % of the operations of a phase or of a kind succeeded, if a workload achieved
+//! nothing, or if the outcome of a write stayed unknown.
+//!
+//! The seed only fixes the plan. Processes, disks and networks have their own timing, so two runs
+//! with the same seed can have different histories.
 
 use super::inside::Absent;
 use super::mix::Mix;
@@ -29,64 +29,70 @@ use std::path::Path;
 use std::time::Duration;
 use tokio::task::JoinSet;
 
-/// Minions that are processes of their own and work.
+/// The number of minion processes that run the workloads' jobs.
 const WORKERS: usize = 3;
 
-/// Minions that are processes of their own, and whose keys come and go.
+/// The number of guests, which are minion processes whose keys the workloads accept, reject and
+/// delete.
 const GUESTS: usize = 2;
 
-/// Minions of the swarm: enough to be on every master, few enough for two cores.
+/// The number of minions in the swarm, which simulates many minions in one process. It is enough to
+/// put minions on every master, and few enough for two cores.
 const SWARM: usize = 20;
 
-/// How much of a run is quiet at its beginning, and under load after everything has healed, in
-/// percent.
+/// The length of the quiet phase at the start and of the healed phase at the end, each as a
+/// percentage of the run's duration.
 const QUIET_PERCENT: u32 = 8;
 
-/// A quiet phase is at least this long.
+/// The minimum length of the quiet phase and of the healed phase.
 const QUIET_MIN: Duration = Duration::from_secs(2);
 
-/// By how many seconds a phase is prolonged at the most.
+/// The maximum number of seconds by which a phase is extended while too few operations have
+/// succeeded.
 const OVERTIME_SECONDS_MAX: u32 = 30;
 
-/// How long what shows a fault is waited for.
+/// The maximum time to wait for evidence that a fault took effect.
 const OBSERVE: Duration = Duration::from_secs(30);
 
-/// Pause between two looks at it.
+/// The pause between two checks of whether a fault took effect.
 const LOOK: Duration = Duration::from_millis(100);
 
-/// How long clients may take to end: what they are at, with all its attempts.
+/// The maximum time that clients may take to stop. It lets each finish its current operation with
+/// all retries.
 const CLIENTS_END: Duration = Duration::from_secs(90);
 
-/// How long minions may take to work through a master once everything has healed: three times what
-/// one takes to leave a master that stands still.
+/// The maximum time that minions may take to attach to a master once everything has healed. It is
+/// three times what a minion needs to leave a frozen master.
 const ATTACHED_WITHIN: Duration = Duration::from_secs(60);
 
-/// What is asked for.
+/// The options for one run of a mix on real processes.
 #[derive(Debug, Clone)]
 pub struct Options {
-    /// Decides the plan.
+    /// The seed that determines the plan of faults and the clients' operations.
     pub seed: u64,
-    /// How long clients work, with everything that happens meanwhile.
+    /// The time for which the clients run, across all phases.
     pub time: Duration,
-    /// Masters.
+    /// The number of masters.
     pub masters: usize,
-    /// Whether disks lose their power as well.
+    /// Whether to also simulate power loss on the disks.
     pub power: bool,
-    /// The planted bug, if any.
+    /// The name of the planted bug (a deliberate mistake that the checkers must find) to switch on,
+    /// if any.
     pub planted: Option<String>,
-    /// Clients that read, where a mix has any.
+    /// The number of reading clients, in the mixes that have any.
     pub readers: u64,
 }
 
-/// A finished run.
+/// A finished run, with its history and its report.
 pub struct Done {
-    /// What happened.
+    /// All operations of the run.
     pub history: Vec<Operation>,
-    /// What it shows.
+    /// The violations and statistics derived from the history.
     pub report: Report,
 }
 
-/// What this machine lacks, if that is why a run could not be made.
+/// Returns the feature that this machine lacks (such as namespaces or disk mounts), if that is the
+/// cause of `error`. Returns `None` for any other error.
 pub fn absent(error: &anyhow::Error) -> Option<Absent> {
     if let Some(absent) = error.downcast_ref::<Absent>() {
         return Some(absent.clone());
@@ -97,34 +103,39 @@ pub fn absent(error: &anyhow::Error) -> Option<Absent> {
     }
 }
 
-/// Runs a mix in a directory of its own, which stays when something is wrong. This process must be
-/// in the namespaces of a run ([`super::inside`]).
+/// Runs a mix in a new temporary directory and returns its history and report. The directory is
+/// retained if the run does not pass. This process must already be inside the run's namespaces (see
+/// [`super::inside`]).
+///
+/// Fails if the run cannot be carried out. [`missing_feature`] tells whether the cause is a feature
+/// that this machine lacks.
 pub async fn run(mix: &Mix, options: &Options) -> anyhow::Result<Done> {
     let dir = tempfile::Builder::new().prefix("saltern-real-").tempdir()?;
     match run_in(mix, options, dir.path()).await {
-        Ok(mut done) => {
-            if done.report.verdict() != Verdict::Pass {
-                done.report.kept = Some(keep(dir));
+        Ok(mut finished) => {
+            if finished.report.verdict() != Verdict::Pass {
+                finished.report.kept = Some(keep(dir));
             }
-            Ok(done)
+            Ok(finished)
         }
         Err(error) if absent(&error).is_some() => Err(error),
         Err(error) => {
-            let again = replay(mix, options);
+            let replay_command = replay(mix, options);
             Err(error.context(format!(
-                "logs and data are kept in {}; again: {again}",
+                "logs and data are kept in {}; again: {replay_command}",
                 keep(dir).display()
             )))
         }
     }
 }
 
-/// Keeps logs, and data that is not on disks of its own: those go with the namespace.
+/// Retains the run's directory and returns its path. Data on the hosts' virtual disks is still
+/// lost, because those disks disappear with the namespace.
 fn keep(dir: tempfile::TempDir) -> std::path::PathBuf {
     dir.keep()
 }
 
-/// The command that runs the same plan again.
+/// Returns the `saltern-jepsen` command line that repeats a run with the same plan.
 pub fn replay(mix: &Mix, options: &Options) -> String {
     let Options { seed, time, masters, power, planted, readers } = options;
     let power = if *power { " --power" } else { "" };
@@ -139,8 +150,10 @@ pub fn replay(mix: &Mix, options: &Options) -> String {
     )
 }
 
+/// Starts the cluster in `dir`, runs the mix's phases, makes the final reads and checks the
+/// history.
 async fn run_in(mix: &Mix, options: &Options, dir: &Path) -> anyhow::Result<Done> {
-    let wanted = Layout {
+    let layout = Layout {
         masters: options.masters,
         workers: WORKERS,
         guests: GUESTS,
@@ -153,31 +166,35 @@ async fn run_in(mix: &Mix, options: &Options, dir: &Path) -> anyhow::Result<Done
         seed: options.seed,
     };
 
-    let mut testbed = Testbed::lay(wanted, dir).await?;
+    let mut testbed = Testbed::lay(layout, dir).await?;
     let load = Load::new(&testbed)?;
     for minion in &load.guests[..] {
-        // Bringing everything up has accepted all of them.
+        // Start-up accepted the guests' keys. Record that, so that the checkers see the decisions.
         let op = Op::Decide { minion: minion.clone(), decision: "accept".into(), changed: true };
         load.site.history.note("setup", op, 0, load.site.now());
     }
 
+    // Run the workloads and the faults.
     let came_up = load.site.now();
     tracing::info!(ms = came_up.as_millis(), "everything is up");
-    let (struck, skipped) = match under_load(mix, options, &mut testbed, &load).await {
-        // What was written down so far is judged: it says who does not come up.
+    let (fault_counts, skipped) = match under_load(mix, options, &mut testbed, &load).await {
+        // A process no longer starts. Check the history so far, which names that process.
         Err(error) if error.is::<Down>() => return Ok(ended_early(mix, options, &testbed, &load)),
-        ended => ended?,
+        result => result?,
     };
+
+    // Give the swarm's minions time to attach to a master again.
     if let Some(swarm) = &mut testbed.swarm {
         failover::wait_for_all(&load, swarm, ATTACHED_WITHIN).await;
     }
 
-    // Guests enrol anew whenever their keys are gone, which is no decision; they end before the
-    // last look.
+    // Stop the guests (the minions whose keys come and go) before the final reads. They enrol again
+    // whenever their key is deleted, which would change the keys between those reads.
     for guest in &mut testbed.cluster.fleet.minions[WORKERS..] {
         guest.process = None;
     }
 
+    // Let open jobs finish, then record what every master and disk holds.
     settle::wait_until_settled(&load.site).await;
     settle::read_all(&load).await?;
 
@@ -187,7 +204,7 @@ async fn run_in(mix: &Mix, options: &Options, dir: &Path) -> anyhow::Result<Done
         mix,
         options,
         &history,
-        struck,
+        fault_counts,
         skipped,
         testbed.power_cycles,
         weather,
@@ -198,25 +215,35 @@ async fn run_in(mix: &Mix, options: &Options, dir: &Path) -> anyhow::Result<Done
     Ok(Done { history, report })
 }
 
-/// The report of a run in which a process no longer comes up: there is no settling and there are no
-/// final reads.
+/// Builds the result of a run that was cut short because a process no longer starts. Such a run has
+/// no final reads.
 fn ended_early(mix: &Mix, options: &Options, testbed: &Testbed, load: &Load) -> Done {
     let history = load.site.history.operations();
     let weather = testbed.net.weather();
     let now = load.site.now();
-    let struck = BTreeMap::new();
-    let report =
-        Report::new(mix, options, &history, struck, Vec::new(), testbed.power_cycles, weather, now);
+    let fault_counts = BTreeMap::new();
+    let report = Report::new(
+        mix,
+        options,
+        &history,
+        fault_counts,
+        Vec::new(),
+        testbed.power_cycles,
+        weather,
+        now,
+    );
     Done { history, report }
 }
 
-/// The three phases. Gives what was struck, by nemesis, and what was left out for lack of means.
+/// Runs the workloads through the quiet, fault and healed phases, and then stops them. Returns the
+/// fault counts by nemesis, and the reasons why any nemeses cannot run on this machine.
 async fn under_load(
     mix: &Mix,
     options: &Options,
     testbed: &mut Testbed,
     load: &Load,
 ) -> anyhow::Result<(BTreeMap<String, Struck>, Vec<String>)> {
+    // Leave out the nemeses that this machine does not support.
     let mut nemeses = Vec::new();
     let mut skipped = Vec::new();
     for nemesis in mix.nemeses(options.power) {
@@ -230,6 +257,7 @@ async fn under_load(
         return Err(Absent(skipped.join("; ")).into());
     }
 
+    // Start the clients and let them work undisturbed at first.
     let quiet = (options.time * QUIET_PERCENT / 100).max(QUIET_MIN);
     let begun = load.site.now();
     let mut clients = JoinSet::new();
@@ -239,88 +267,95 @@ async fn under_load(
     overtime(load).await;
     phase(load, "faults");
 
-    let mut struck: BTreeMap<String, Struck> = BTreeMap::new();
+    let mut fault_counts: BTreeMap<String, Struck> = BTreeMap::new();
     let mut next = 0;
     while next < nemeses.len() || load.site.now() < begun + options.time.saturating_sub(quiet) {
-        // Each in turn, so that each strikes in the shortest of runs.
+        // Use the nemeses round-robin. The loop condition gives each at least one turn, even in the
+        // shortest run.
         let count = nemeses.len();
         let nemesis = &mut nemeses[next % count];
         next += 1;
-        let seen = strike(nemesis.as_mut(), testbed, load).await?;
-        let row = struck.entry(nemesis.name().to_owned()).or_default();
-        row.made += 1;
-        row.observed += u32::from(seen);
+        let observed = strike(nemesis.as_mut(), testbed, load).await?;
+        let counts = fault_counts.entry(nemesis.name().to_owned()).or_default();
+        counts.made += 1;
+        counts.observed += u32::from(observed);
         if let Some(swarm) = &mut testbed.swarm {
             failover::write_down(load, swarm);
         }
         pause(testbed, &mix.calm_ms).await;
     }
 
+    // Heal everything and let the clients work undisturbed again.
     overtime(load).await;
     phase(load, "healed");
     testbed.make_whole().await?;
     tokio::time::sleep(quiet).await;
     overtime(load).await;
-    load.site.stop.cancel();
 
-    let ended = async {
-        while let Some(ended) = clients.join_next().await {
-            ended?;
+    // Stop the clients and wait for their last operations.
+    load.site.stop.cancel();
+    let join_clients = async {
+        while let Some(joined) = clients.join_next().await {
+            joined?;
         }
         anyhow::Ok(())
     };
 
-    match tokio::time::timeout(CLIENTS_END, ended).await {
-        Ok(ended) => ended?,
+    match tokio::time::timeout(CLIENTS_END, join_clients).await {
+        Ok(joined) => joined?,
         Err(_) => anyhow::bail!("clients go on {} s after their end", CLIENTS_END.as_secs()),
     }
 
     testbed.make_whole().await?;
-    Ok((struck, skipped))
+    Ok((fault_counts, skipped))
 }
 
-/// One fault from beginning to end. Gives whether it was observed.
+/// Injects one fault, waits for evidence of its effect, heals it and records it in the history.
+/// Returns whether the effect was observed.
 async fn strike(
     nemesis: &mut dyn Nemesis,
     testbed: &mut Testbed,
     load: &Load,
 ) -> anyhow::Result<bool> {
-    let site = &load.site;
-    let asked = site.now();
+    let context = &load.site;
+    let requested_at = context.now();
     testbed.harmed = None;
     let made = nemesis.make(testbed).await;
-    let Made { words, victims } = match made {
+    let Made { words: description, victims } = match made {
         Ok(made) => made,
         Err(error) => return Err(error.context(format!("making the fault {:?}", nemesis.name()))),
     };
 
-    // Before it may stand a long search for who leads.
-    let begun = testbed.harmed.take().unwrap_or(asked);
-    tracing::info!(at_ms = begun.as_millis(), "{words}");
+    // Date the fault from the moment that it took effect, since the nemesis may first have searched
+    // for the leader for a long time.
+    let begun = testbed.harmed.take().unwrap_or(requested_at);
+    tracing::info!(at_ms = begun.as_millis(), "{description}");
+
+    // Hold the fault for a while, then wait for evidence of its effect.
     pause(testbed, &nemesis.hold_ms()).await;
-    let end = site.now() + OBSERVE;
-    let mut seen = nemesis.observed(testbed).await?;
-    while seen.is_none() && site.now() < end {
+    let deadline = context.now() + OBSERVE;
+    let mut evidence = nemesis.observed(testbed).await?;
+    while evidence.is_none() && context.now() < deadline {
         tokio::time::sleep(LOOK).await;
-        seen = nemesis.observed(testbed).await?;
+        evidence = nemesis.observed(testbed).await?;
     }
 
     if let Err(error) = nemesis.heal(testbed).await {
-        // A fault that does not heal is a finding of its own, and the run goes on for what else it
-        // may show.
-        testbed.not_up(nemesis.name(), format!("{words}: {error:#}"));
+        // A fault that does not heal is itself a violation. Continue the run, since it may reveal
+        // more.
+        testbed.not_up(nemesis.name(), format!("{description}: {error:#}"));
     }
 
-    tracing::info!(at_ms = site.now().as_millis(), seen, "healed");
+    tracing::info!(at_ms = context.now().as_millis(), seen = evidence, "healed");
     testbed.make_whole().await?;
-    let observed = seen.is_some();
+    let observed = evidence.is_some();
     let outcome = if observed { Outcome::Done(0) } else { Outcome::Refused };
-    site.record("nemesis", Op::Strike { strike: words, victims }, outcome, begun);
+    context.record("nemesis", Op::Strike { strike: description, victims }, outcome, begun);
     Ok(observed)
 }
 
-/// Prolongs a phase in which clients have carried out too little: on a busy machine faults take
-/// longer, and the calm between them does not.
+/// Extends the current phase until enough client operations have succeeded, by at most 30 seconds.
+/// On a busy machine faults take longer, while the pauses between them do not.
 async fn overtime(load: &Load) {
     for _ in 0..OVERTIME_SECONDS_MAX {
         if check::shows_enough(&load.site.history.operations()) {
@@ -330,11 +365,13 @@ async fn overtime(load: &Load) {
     }
 }
 
+/// Sleeps for a random number of milliseconds from the range `ms`.
 async fn pause(testbed: &mut Testbed, ms: &Range<u64>) {
     let pause = Duration::from_millis(testbed.rng.random_range(ms.clone()));
     tokio::time::sleep(pause).await;
 }
 
+/// Records in the history that the named phase begins now.
 fn phase(load: &Load, phase: &str) {
     tracing::info!(at_ms = load.site.now().as_millis(), "phase {phase}");
     load.site.record(
@@ -345,12 +382,12 @@ fn phase(load: &Load, phase: &str) {
     );
 }
 
-/// Everything that a history breaks, and everything that a run of a mix left open: faults that were
-/// not observed or cannot be made here, and workloads of which nothing came.
+/// Returns all violations in the `history` of a run of `mix`. Besides the checkers' findings, these
+/// include faults that were skipped or not observed, and workloads that achieved nothing.
 pub fn judge(
     mix: &Mix,
     history: &[Operation],
-    struck: &BTreeMap<String, Struck>,
+    fault_counts: &BTreeMap<String, Struck>,
     skipped: &[String],
 ) -> Vec<Violation> {
     let mut violations = check::check(history);
@@ -364,12 +401,12 @@ pub fn judge(
             .push(Violation::Empty(format!("nothing came of the workload {:?}", workload.name())));
     }
 
-    for (name, row) in struck {
-        if row.observed < row.made {
+    for (name, counts) in fault_counts {
+        if counts.observed < counts.made {
             let cause = format!(
                 "{} of {} faults of the kind {name:?} were not observed",
-                row.made - row.observed,
-                row.made
+                counts.made - counts.observed,
+                counts.made
             );
             violations.push(Violation::Empty(cause));
         }
@@ -386,7 +423,7 @@ mod tests {
     #[test]
     fn a_fault_that_cannot_be_made_here_and_a_workload_of_which_nothing_came_are_no_pass() {
         let mix = super::super::mix::named("failover").expect("it is there");
-        let at = |process: &str, op: Op, begun_ns: u64| {
+        let operation = |process: &str, op: Op, begun_ns: u64| {
             let ended_ns = begun_ns as i64 + 1;
             Operation {
                 process: process.into(),
@@ -398,42 +435,49 @@ mod tests {
             }
         };
 
+        // Build a minimal history that passes.
         let victims = BTreeSet::from(["m1".to_owned()]);
         let values = BTreeMap::from([("r".to_owned(), 1)]);
         let mode = saltern_history::ReadMode::Consistent;
         let read = Op::ReadRegisters { mode, at_least: 0, stale: false, values: values.clone() };
         let mut history = vec![
-            at("nemesis", Op::Phase { phase: "faults".into() }, 1),
-            at("nemesis", Op::Strike { strike: "kill m1".into(), victims }, 2),
-            at("register-1", Op::SetRegister { register: "r".into(), value: 1 }, 4),
-            at("reads-1", read, 6),
+            operation("nemesis", Op::Phase { phase: "faults".into() }, 1),
+            operation("nemesis", Op::Strike { strike: "kill m1".into(), victims }, 2),
+            operation("register-1", Op::SetRegister { register: "r".into(), value: 1 }, 4),
+            operation("reads-1", read, 6),
         ];
 
         for master in ["m1", "m2"] {
-            history.push(at(master, Op::FinalKeys { keys: BTreeMap::new() }, 8));
-            history.push(at(master, Op::FinalRegisters { values: values.clone() }, 8));
+            history.push(operation(master, Op::FinalKeys { keys: BTreeMap::new() }, 8));
+            history.push(operation(master, Op::FinalRegisters { values: values.clone() }, 8));
         }
 
-        let struck = |observed| BTreeMap::from([("kill".to_owned(), Struck { made: 1, observed })]);
-        assert_eq!(judge(&mix, &history, &struck(1), &[]), []);
+        let fault_counts =
+            |observed| BTreeMap::from([("kill".to_owned(), Struck { made: 1, observed })]);
+        assert_eq!(judge(&mix, &history, &fault_counts(1), &[]), []);
+
+        // Remove the only read. Then add a skipped or an unobserved fault.
         history.remove(3);
 
-        for (found, wanted) in [
-            (judge(&mix, &history, &struck(1), &[]), "nothing came of the workload \"reads\""),
+        for (violations, expected) in [
             (
-                judge(&mix, &history, &struck(1), &["slow disk: no throttle".into()]),
+                judge(&mix, &history, &fault_counts(1), &[]),
+                "nothing came of the workload \"reads\"",
+            ),
+            (
+                judge(&mix, &history, &fault_counts(1), &["slow disk: no throttle".into()]),
                 "slow disk: no throttle",
             ),
             (
-                judge(&mix, &history, &struck(0), &[]),
+                judge(&mix, &history, &fault_counts(0), &[]),
                 "1 of 1 faults of the kind \"kill\" were not observed",
             ),
         ] {
             assert!(
-                found.iter().any(|violation| violation.to_string().contains(wanted)),
-                "{wanted}: {found:?}"
+                violations.iter().any(|violation| violation.to_string().contains(expected)),
+                "{expected}: {violations:?}"
             );
-            assert_eq!(Verdict::of(&found), Verdict::Unknown);
+            assert_eq!(Verdict::of(&violations), Verdict::Unknown);
         }
     }
 }

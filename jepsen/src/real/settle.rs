@@ -1,5 +1,5 @@
-//! The end of a run: waits until no job is open, and reads what every master and every minion's
-//! disk hold.
+//! The end of a run. This module waits until no job is open, and then records in the history what
+//! every master and every minion's disk holds. These are the final reads.
 
 use super::workload::{Load, append, keys, mine, registers, starts};
 use crate::real::execution_log;
@@ -17,26 +17,26 @@ use saltern_wire::{JobId, Value};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// How long open jobs may take to be settled: what is left of their time to live at most, and a
-/// sweep after it.
+/// The maximum time to wait for open jobs to finish. It covers the rest of their time to live, and
+/// the sweep that expires them afterwards.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(130);
 
-/// How long one read of the end is tried.
+/// The time for which a final read is retried.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Jobs that are read at one time.
+/// The number of jobs that are read concurrently.
 const READERS: usize = 6;
 
-/// Jobs of one page.
+/// The number of jobs to request per page of the job list.
 const PAGE: usize = 500;
 
-/// Waits until every master says that no job is open. What is open after that is read as open, and
-/// the checker complains.
-pub async fn wait_until_settled(site: &Site) {
+/// Waits until every master reports that no job is open. On timeout this only logs an error,
+/// because the final reads then show the open jobs and the checker reports them.
+pub async fn wait_until_settled(context: &Site) {
     let settled = async {
-        for number in 0..site.masters() {
+        for number in 0..context.masters() {
             loop {
-                let mut client = site.client_of(number);
+                let mut client = context.client_of(number);
                 let page =
                     client.get::<JobPage>("/v1/jobs?active=true&limit=1", "consistent=true").await;
                 if page.is_ok_and(|page| page.value.jobs.is_empty()) {
@@ -52,31 +52,40 @@ pub async fn wait_until_settled(site: &Site) {
     }
 }
 
-/// Reads everything, at every master, and the marks on the disk.
+/// Makes the final reads, which record in the history what every master holds and which jobs each
+/// minion started.
+///
+/// Fails if a master does not answer in time, or if a record on disk is unreadable.
 pub async fn read_all(load: &Load) -> anyhow::Result<()> {
-    let site = &load.site;
+    let context = &load.site;
+
+    // Collect the jobs to read, starting with those that were acknowledged to a client.
     let mut jids = BTreeSet::new();
-    for operation in site.history.operations() {
+    for operation in context.history.operations() {
         if let Op::Submit { jid: Some(jid), .. } = operation.op {
             jids.insert(jid.parse::<JobId>()?);
         }
     }
 
-    let mut listed = Vec::new();
+    // Add the jobs that any master lists. The same listings give the contents of the append
+    // workload's lists.
+    let mut lists_by_master = Vec::new();
     for (number, port) in load.ports.iter().enumerate() {
         let jobs =
-            list(site, number).await.with_context(|| format!("the jobs of {}", port.master))?;
+            list(context, number).await.with_context(|| format!("the jobs of {}", port.master))?;
         let ours = |job: &&JobSummary| is_ours(job);
         jids.extend(jobs.iter().filter(ours).map(|job| job.jid));
-        listed.push(append::of(&jobs));
+        lists_by_master.push(append::of(&jobs));
     }
 
-    let rounds: BTreeSet<u64> = listed.iter().flat_map(|lists| lists.keys().copied()).collect();
+    // Record each master's lists for every round, and then its other data.
+    let rounds: BTreeSet<u64> =
+        lists_by_master.iter().flat_map(|lists| lists.keys().copied()).collect();
     for (number, port) in load.ports.iter().enumerate() {
-        let at = site.now();
+        let at = context.now();
         for round in &rounds {
-            let lists = listed[number].get(round).cloned().unwrap_or_default();
-            site.history.note(&port.master, Op::FinalLists { round: *round, lists }, 0, at);
+            let lists = lists_by_master[number].get(round).cloned().unwrap_or_default();
+            context.history.note(&port.master, Op::FinalLists { round: *round, lists }, 0, at);
         }
 
         read_master(load, number, &jids)
@@ -84,25 +93,27 @@ pub async fn read_all(load: &Load) -> anyhow::Result<()> {
             .with_context(|| format!("what {} holds", port.master))?;
     }
 
+    // Record the pushed files and the minions' own records on disk.
     super::workload::pushes::read_all(load).await;
-    read_marks(site)?;
-    read_batches(site)
+    read_marks(context)?;
+    read_batches(context)
 }
 
-/// A job whose arguments name its submission.
+/// Returns whether `job` was submitted by a job workload, so that its arguments name a submission.
+/// Jobs of the append workload are excluded.
 fn is_ours(job: &JobSummary) -> bool {
     let token = jobs::token_of(&job.function, &job.arguments);
     token.is_some_and(|token| !token.starts_with("append "))
 }
 
-/// Every job that a master lists, a majority confirmed.
-async fn list(site: &Site, number: usize) -> anyhow::Result<Vec<JobSummary>> {
+/// Returns all jobs that the master with index `number` lists, using consistent reads.
+async fn list(context: &Site, number: usize) -> anyhow::Result<Vec<JobSummary>> {
     let mut jobs = Vec::new();
     let mut before = String::new();
     loop {
         let path = format!("/v1/jobs?limit={PAGE}{before}");
         let page = again(|| async {
-            site.client_of(number).get::<JobPage>(&path, "consistent=true").await
+            context.client_of(number).get::<JobPage>(&path, "consistent=true").await
         })
         .await?
         .value;
@@ -114,27 +125,30 @@ async fn list(site: &Site, number: usize) -> anyhow::Result<Vec<JobSummary>> {
     }
 }
 
+/// Records the keys, the registers, the mine and the jobs `jids` of the master with index `number`
+/// as final reads in the history.
 async fn read_master(load: &Load, number: usize, jids: &BTreeSet<JobId>) -> anyhow::Result<()> {
-    let site = &load.site;
+    let context = &load.site;
     let master = &load.ports[number].master;
-    let client = || -> Client { site.client_of(number) };
+    let client = || -> Client { context.client_of(number) };
     let keys =
         again(|| async { client().get::<Vec<KeyView>>("/v1/keys", "consistent=true").await })
             .await?
             .value;
-    let at = site.now();
-    site.history.note(master, Op::FinalKeys { keys: keys::states(&keys) }, 0, at);
+    let at = context.now();
+    context.history.note(master, Op::FinalKeys { keys: keys::states(&keys) }, 0, at);
 
     let settings = again(|| async { client().get::<Value>("/v1/config", "consistent=true").await })
         .await?
         .value;
-    site.history.note(
+    context.history.note(
         master,
         Op::FinalRegisters { values: registers::values(&settings) },
         0,
-        site.now(),
+        context.now(),
     );
 
+    // Only the workers take part in the mine workload, so ignore other minions' values.
     let path = format!("/v1/mine?kind=glob&target=*&function={FUNCTION}");
     let entries =
         again(|| async { client().get::<Vec<MineEntry>>(&path, "consistent=true").await })
@@ -142,16 +156,18 @@ async fn read_master(load: &Load, number: usize, jids: &BTreeSet<JobId>) -> anyh
             .value;
     let mut counters: BTreeMap<String, u64> = mine::numbers(&entries);
     counters.retain(|minion, _| load.workers.contains(minion));
-    site.history.note(master, Op::FinalMine { counters }, 0, site.now());
+    context.history.note(master, Op::FinalMine { counters }, 0, context.now());
 
-    let reads = stream::iter(jids.iter().copied().map(|jid| read_job(site, number, jid)));
+    // Read the jobs concurrently. `Some(None)` means that the jid belongs to a job that no workload
+    // submitted.
+    let reads = stream::iter(jids.iter().copied().map(|jid| read_job(context, number, jid)));
     let mut reads = reads.buffer_unordered(READERS);
     while let Some(read) = reads.next().await {
         let (jid, view) = read?;
         let seen = view.as_ref().map(jobs::seen);
         ensure!(seen != Some(None), "{master} shows another job as {jid}: {view:?}");
 
-        site.history.note(
+        context.history.note(
             master,
             Op::FinalJob { jid: jid.to_string(), job: seen.flatten() },
             0,
@@ -162,54 +178,58 @@ async fn read_master(load: &Load, number: usize, jids: &BTreeSet<JobId>) -> anyh
     Ok(())
 }
 
+/// Reads the job `jid` from the master with index `number`, retrying on errors. Returns the jid and
+/// the job, or `None` for a job that the master does not have.
 async fn read_job(
-    site: &Site,
+    context: &Site,
     number: usize,
     jid: JobId,
 ) -> anyhow::Result<(JobId, Option<JobView>)> {
     let path = format!("/v1/jobs/{jid}");
-    let end = site.now() + READ_TIMEOUT;
+    let deadline = context.now() + READ_TIMEOUT;
     loop {
-        match site.client_of(number).get::<JobView>(&path, "").await {
-            Ok(answer) => return Ok((jid, Some(answer.value))),
+        match context.client_of(number).get::<JobView>(&path, "").await {
+            Ok(response) => return Ok((jid, Some(response.value))),
             Err(ClientError::Refused { failure }) if failure.code == ApiErrorCode::NotFound => {
                 return Ok((jid, None));
             }
-            Err(error) if site.now() > end => return Err(error).context(jid.to_string()),
+            Err(error) if context.now() > deadline => return Err(error).context(jid.to_string()),
             Err(_) => tokio::time::sleep(Duration::from_millis(50)).await,
         }
     }
 }
 
-/// Asks until it is answered, for a while: a busy master may say that it is busy.
-async fn again<T, F>(mut ask: impl FnMut() -> F) -> anyhow::Result<T>
+/// Retries `request` until it succeeds, because a master may be busy. Fails with the last error
+/// after `READ_TIMEOUT`.
+async fn again<T, F>(mut request: impl FnMut() -> F) -> anyhow::Result<T>
 where
     F: Future<Output = Result<T, ClientError>>,
 {
-    let mut last = None;
-    let asking = async {
+    let mut last_error = None;
+    let retrying = async {
         loop {
-            match ask().await {
-                Ok(answer) => return answer,
-                Err(error) => last = Some(error),
+            match request().await {
+                Ok(response) => return response,
+                Err(error) => last_error = Some(error),
             }
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };
 
-    match tokio::time::timeout(READ_TIMEOUT, asking).await {
-        Ok(answer) => Ok(answer),
-        Err(_) => match last {
+    match tokio::time::timeout(READ_TIMEOUT, retrying).await {
+        Ok(response) => Ok(response),
+        Err(_) => match last_error {
             Some(error) => Err(error.into()),
             None => anyhow::bail!("no answer within {} s", READ_TIMEOUT.as_secs()),
         },
     }
 }
 
-/// How often each job was started on each minion: one line of its mark each.
-fn read_marks(site: &Site) -> anyhow::Result<()> {
-    let at = site.now();
-    for entry in std::fs::read_dir(site.dir.join("marks"))? {
+/// Records how often each minion started each job. Every start appends a line to the file
+/// `marks/TOKEN.MINION`.
+fn read_marks(context: &Site) -> anyhow::Result<()> {
+    let at = context.now();
+    for entry in std::fs::read_dir(context.dir.join("marks"))? {
         let entry = entry?;
         let name = entry.file_name().to_string_lossy().into_owned();
         let (token, minion) = name.split_once('.').with_context(|| format!("{name} is no mark"))?;
@@ -217,22 +237,23 @@ fn read_marks(site: &Site) -> anyhow::Result<()> {
         let times = cast::saturating::<u64>(times);
         let token = token.to_owned();
         let minion = minion.to_owned();
-        site.history.note("disk", Op::Started { token, minion, times }, 0, at);
+        context.history.note("disk", Op::Started { token, minion, times }, 0, at);
     }
     Ok(())
 }
 
-/// Records when the minions ran each batched job.
-fn read_batches(site: &Site) -> anyhow::Result<()> {
-    let at = site.now();
-    for entry in std::fs::read_dir(site.dir.join(starts::BATCH_LOGS))? {
+/// Records in the history when the minions ran each batched job, according to the jobs' execution
+/// logs.
+fn read_batches(context: &Site) -> anyhow::Result<()> {
+    let at = context.now();
+    for entry in std::fs::read_dir(context.dir.join(starts::BATCH_LOGS))? {
         let entry = entry?;
         let name = entry.file_name().to_string_lossy().into_owned();
         let (token, size) =
             name.split_once('.').with_context(|| format!("{name} is not named TOKEN.SIZE"))?;
 
         let executions = execution_log::read(&entry.path())?;
-        site.history.note(
+        context.history.note(
             "disk",
             Op::BatchRan { token: token.to_owned(), size: size.parse()?, executions },
             0,

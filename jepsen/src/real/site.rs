@@ -1,4 +1,5 @@
-//! What every client of a run holds: the masters' addresses, the clock, the history, and the end.
+//! The context that all workload clients of a run share: the masters' addresses, the clock, the
+//! history and the signal to stop.
 
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
@@ -18,56 +19,59 @@ use std::time::Duration;
 use tokio::sync::{OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock};
 use tokio_util::sync::CancellationToken;
 
-/// How long one attempt may take before its outcome is taken for unknown and asked for again:
-/// longer than a client waits for a silent master.
+/// The time after which one attempt of a request counts as unanswered. It is longer than the API
+/// client's own wait for a silent master.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(12);
 
-/// How long the outcome of one write is asked for. All masters dying, and an election, fit in many
-/// times.
+/// The time for which a write is retried to learn its outcome. It is many times what a crash of all
+/// masters and an election take.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Pause before an outcome is asked for again.
+/// The pause before a write with an unknown outcome is retried.
 const RESOLVE_PAUSE: Duration = Duration::from_millis(150);
 
-/// A cluster under load, as its clients see it. Clones share everything.
+/// The context that all workload clients of a run share. It sends requests to the masters and
+/// records operations in the history. Clones share all state.
 #[derive(Clone)]
 pub struct Site {
-    /// The unix sockets of the masters' API.
+    /// The Unix socket of each master's API.
     sockets: Vec<PathBuf>,
-    /// Where jobs leave their marks and minions find their facts.
+    /// The directory in which jobs record their starts and minions find their grains.
     pub dir: PathBuf,
-    /// What happens.
+    /// The history in which all operations of the run are recorded.
     pub history: History,
-    /// Ends the clients.
+    /// The token that is cancelled to stop all clients.
     pub stop: CancellationToken,
     clock: SystemClock,
     seed: u64,
-    /// Held for reading by every operation, so that all clients can be made to rest.
+    /// The lock for pausing all clients. Each operation holds it for reading, and a pause holds it
+    /// for writing.
     gate: Arc<RwLock<()>>,
 }
 
-/// How a write is asked for.
+/// The HTTP method of a write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Verb {
     Post,
     Put,
 }
 
-/// What became of a write.
+/// The outcome of a write that was retried under one request id.
 pub enum Written<T> {
-    /// It was carried out.
+    /// The write succeeded with this response.
     Done(Answer<T>),
-    /// It was not, and will not be: nothing reached a master.
+    /// The write did not happen and never will, because no master took it on.
     Refused,
-    /// A master said that there is nothing to do, or that it will not do it: its answer under this
-    /// request id.
+    /// A master evaluated the write and rejected it, or found nothing to do. This is the final
+    /// answer for the request id.
     Denied,
-    /// No master could say in time.
+    /// No master reported the outcome in time.
     Unknown,
 }
 
 impl Site {
-    /// A cluster whose masters listen at `sockets`.
+    /// Creates the context for a cluster whose masters listen at `sockets`, and starts the run's
+    /// clock. `dir` is the run's directory, and `seed` determines the clients' random numbers.
     pub fn new(sockets: Vec<PathBuf>, dir: &Path, seed: u64) -> Self {
         Self {
             sockets,
@@ -80,30 +84,34 @@ impl Site {
         }
     }
 
-    /// One operation's leave to go on; clients that may have to rest take it before each.
+    /// Waits while clients are paused, and returns a permit for one operation. A client that must
+    /// be pausable holds such a permit during each operation.
     pub async fn turn(&self) -> OwnedRwLockReadGuard<()> {
         Arc::clone(&self.gate).read_owned().await
     }
 
-    /// Waits until every client that asks for its [`turn`](Self::turn) rests, and keeps it so as
-    /// long as the answer lives.
+    /// Waits until no client holds an [`operation_permit`](Self::operation_permit), and keeps those
+    /// clients paused until the returned guard is dropped. Returns `None` if that takes longer than
+    /// `within`.
     pub async fn rest_all(&self, within: Duration) -> Option<OwnedRwLockWriteGuard<()>> {
         tokio::time::timeout(within, Arc::clone(&self.gate).write_owned()).await.ok()
     }
 
-    /// Time since the run began.
+    /// Returns the time since the run began.
     pub fn now(&self) -> Duration {
         self.clock.monotonic()
     }
 
-    /// Random numbers of one client: drawn from the seed, in a stream of its own.
+    /// Returns a random number generator for one client. Each `stream` number gives an independent
+    /// sequence from the run's seed.
     pub fn rng(&self, stream: u64) -> ChaCha8Rng {
         let mut rng = ChaCha8Rng::seed_from_u64(self.seed);
         rng.set_stream(stream);
         rng
     }
 
-    /// A client that begins at a drawn master and goes on to the others.
+    /// Returns an API client that tries a random master first and then the others. If `request` is
+    /// given, the client uses it as the request id of its writes.
     pub fn client(&self, rng: &mut ChaCha8Rng, request: Option<RequestId>) -> Client {
         let count = self.sockets.len();
         let first = rng.random_range(0..self.sockets.len());
@@ -112,22 +120,23 @@ impl Site {
         Client::new(servers.collect(), Arc::new(SystemEntropy), request)
     }
 
-    /// A client of one master only.
+    /// Returns an API client that only talks to the master with index `number`.
     pub fn client_of(&self, number: usize) -> Client {
         Client::new(vec![Server::Unix(self.sockets[number].clone())], Arc::new(SystemEntropy), None)
     }
 
-    /// The unix socket of a master's API.
+    /// Returns the Unix socket of the API of the master with index `number`.
     pub fn socket(&self, number: usize) -> &Path {
         &self.sockets[number]
     }
 
-    /// How many masters there are.
+    /// Returns the number of masters.
     pub fn masters(&self) -> usize {
         self.sockets.len()
     }
 
-    /// Rests; ends early when the run does.
+    /// Sleeps for a random number of milliseconds from the range `ms`. Returns early if the clients
+    /// are told to stop.
     pub async fn rest(&self, rng: &mut ChaCha8Rng, ms: std::ops::Range<u64>) {
         let pause = Duration::from_millis(rng.random_range(ms));
         tokio::select! {
@@ -136,8 +145,8 @@ impl Site {
         }
     }
 
-    /// Posts `body` to `path` under one request id, and asks until the outcome is known: also when
-    /// the run ends meanwhile.
+    /// POSTs `body` to `path`, and retries under the same request id for up to a minute until the
+    /// outcome is known. The retries continue even if the clients are told to stop.
     pub async fn write<B, T>(&self, rng: &mut ChaCha8Rng, path: &str, body: &B) -> Written<T>
     where
         B: Serialize + Sync,
@@ -146,7 +155,7 @@ impl Site {
         self.until_known(Verb::Post, rng, path, body).await
     }
 
-    /// As [`write`](Self::write), with PUT.
+    /// PUTs `body` to `path`, with the same retries as [`write`](Self::write).
     pub async fn put<B, T>(&self, rng: &mut ChaCha8Rng, path: &str, body: &B) -> Written<T>
     where
         B: Serialize + Sync,
@@ -155,9 +164,11 @@ impl Site {
         self.until_known(Verb::Put, rng, path, body).await
     }
 
+    /// Sends a write and retries it under one request id until its outcome is known or
+    /// `RESOLVE_TIMEOUT` has passed.
     async fn until_known<B, T>(
         &self,
-        verb: Verb,
+        method: Verb,
         rng: &mut ChaCha8Rng,
         path: &str,
         body: &B,
@@ -168,23 +179,25 @@ impl Site {
     {
         let request = RequestId::from_bytes(rng.random());
         let deadline = self.now() + RESOLVE_TIMEOUT;
-        let mut unsure = false;
+        let mut may_have_happened = false;
         loop {
             let mut client = self.client(rng, Some(request));
             let attempt = async {
-                match verb {
+                match method {
                     Verb::Post => client.post::<B, T>(path, body).await,
                     Verb::Put => client.put::<B, T>(path, body).await,
                 }
             };
 
             match tokio::time::timeout(ATTEMPT_TIMEOUT, attempt).await {
-                Ok(Ok(answer)) => return Written::Done(answer),
+                Ok(Ok(response)) => return Written::Done(response),
                 Ok(Err(error)) if is_denied(&error) => return Written::Denied,
-                Ok(Err(error)) if is_refused(&error) && !unsure => return Written::Refused,
-                // No quorum now says nothing about an earlier attempt that may have been carried
-                // out.
-                Ok(Err(_)) | Err(_) => unsure = true,
+                Ok(Err(error)) if is_refused(&error) && !may_have_happened => {
+                    return Written::Refused;
+                }
+                // A refusal such as "no quorum" is not final after an earlier attempt that may have
+                // taken effect.
+                Ok(Err(_)) | Err(_) => may_have_happened = true,
             }
 
             if self.now() > deadline {
@@ -195,15 +208,17 @@ impl Site {
         }
     }
 
-    /// Reads once. Reads have no outcome to find out.
+    /// Awaits one read `request`, and returns `None` if it fails or times out. A read has no
+    /// effect, so it is not retried.
     pub async fn read<T>(
         &self,
-        ask: impl Future<Output = Result<Answer<T>, ClientError>>,
+        request: impl Future<Output = Result<Answer<T>, ClientError>>,
     ) -> Option<Answer<T>> {
-        tokio::time::timeout(ATTEMPT_TIMEOUT, ask).await.ok()?.ok()
+        tokio::time::timeout(ATTEMPT_TIMEOUT, request).await.ok()?.ok()
     }
 
-    /// Writes down what a client did since `begun`.
+    /// Records in the history that `process` performed `op`, which started at `begun` and ends now
+    /// with `outcome`.
     pub fn record(&self, process: &str, op: Op, outcome: Outcome, begun: Duration) {
         let now = cast::saturating::<i64>(nanos(self.now()));
         let (ok, revision, ended_ns) = match outcome {
@@ -224,19 +239,20 @@ impl Site {
     }
 }
 
-/// How an operation ended, for its line.
+/// The outcome of an operation, as recorded in the history.
 #[derive(Debug, Clone, Copy)]
 pub enum Outcome {
-    /// Carried out; the revision of the answer.
+    /// The operation succeeded. The value is the revision in the response.
     Done(u64),
-    /// Not carried out.
+    /// The operation certainly did not take effect.
     Refused,
-    /// The outcome is unknown.
+    /// The operation may or may not have taken effect.
     Unknown,
 }
 
-/// Whether a master judged the write itself. A request id has one answer, so this is the answer,
-/// also after attempts that may have been carried out: the checker complains if they were.
+/// Returns whether a master evaluated the write and rejected it. A request id has only one answer,
+/// so this is final even after attempts with an unknown outcome. If one of those took effect
+/// anyway, the checker reports it.
 fn is_denied(error: &ClientError) -> bool {
     let ClientError::Refused { failure } = error else { return false };
     match failure.code {
@@ -253,10 +269,11 @@ fn is_denied(error: &ClientError) -> bool {
     }
 }
 
-/// Whether nothing was written for certain.
+/// Returns whether `error` guarantees that this attempt wrote nothing.
 fn is_refused(error: &ClientError) -> bool {
     match error {
-        // The client says "unknown" when anything was sent to a master that did not answer.
+        // These are safe, because the client reports an unknown outcome instead if it sent anything
+        // to a master that did not answer.
         ClientError::Unreachable { .. } | ClientError::Forbidden { .. } => true,
         ClientError::Refused { failure } => {
             !matches!(failure.code, ApiErrorCode::Unknown | ApiErrorCode::Internal)

@@ -1,14 +1,19 @@
-//! The testbed of one run: hosts, disks, masters, minions and a swarm on them, and what every
-//! nemesis does to them.
+//! The testbed of one Jepsen run: its network hosts and disks, and the masters, minions and swarm
+//! (many simulated minions in one process) that run on them. It also has the basic operations from
+//! which nemeses build faults, such as killing or pausing a master.
 //!
 //! ```text
-//!   Testbed { net, disks, cluster, swarm, site }     nemeses strike it, one after the other; clients hold its Site
+//!   Testbed { net, disks, cluster, swarm, site }   nemeses change it, one at a time;
+//!                                                  workload clients share only its `site`
 //! ```
 //!
-//! **Invariants.** A killed process is waited for: a death that was not seen did not happen. A
-//! started one must come up and serve; if it does not, the history says so, with the end of its
-//! log. Masters that may be without a majority are marked ([`Apart`]) before they are cut off and
-//! until every master serves again.
+//! The testbed keeps three invariants:
+//!
+//! - A killed process is waited for, so a kill counts only once the exit has been seen.
+//! - A started process must come up and serve. If it does not, the history records the failure
+//!   together with the end of the process's log.
+//! - Masters that may lose their majority are marked in [`IsolatedMasters`] before they are cut
+//!   off. They stay marked until every master serves again.
 
 use super::inside::Absent;
 use super::net::{self, Net, Wires};
@@ -34,35 +39,37 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// How long a master may take from its start to a consistent read, and a swarm to work, on a busy
-/// machine.
+/// The maximum time from a master's start to its first consistent read, and for a swarm to become
+/// ready. It allows for a busy machine.
 pub const UP_TIMEOUT: Duration = Duration::from_secs(45);
 
-/// How long a process may take to stop: none of its threads waits for the kernel longer than a
-/// write to its disk takes.
+/// The maximum time for all threads of a process to stop after SIGSTOP. No thread stays in the
+/// kernel for longer than one disk write.
 const FREEZE_WITHIN: Duration = Duration::from_secs(5);
 
-/// How long a master may take to say how it sees the cluster.
+/// The timeout for a cluster status request to one master.
 const STATUS_TIMEOUT: Duration = Duration::from_millis(1_500);
 
-/// How long a request that changes the cluster may take.
+/// The timeout for a request that changes the cluster, such as a membership change.
 pub const CHANGE_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Minions of the swarm are started so many a second.
+/// The number of swarm minions that are started per second.
 const SWARM_PER_SECOND: usize = 40;
 
-/// What masters keep free: their disks are small, and so may be what is left of the machine's.
+/// The configuration line that sets the disk space that masters keep free. The reserve is low
+/// because the test disks are small, and the machine itself may have little space left.
 const RESERVE: &str = "disk_reserve_mib: 32\n";
 
-/// Environment variable that plants a bug.
+/// The environment variable that switches on a planted bug, a deliberate mistake that the checkers
+/// must catch.
 pub const PLANTED: &str = "SALTERN_PLANTED";
 
-/// A process that can be struck.
+/// A master or minion process that a nemesis can target.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Member {
-    /// A master, from 0.
+    /// The master with this zero-based index.
     Master(usize),
-    /// A minion, from 0.
+    /// The minion with this zero-based index.
     Minion(usize),
 }
 
@@ -75,127 +82,137 @@ impl fmt::Display for Member {
     }
 }
 
-/// What the testbed is to be.
+/// The size and features of the testbed that a run needs.
 #[derive(Debug, Clone)]
 pub struct Layout {
-    /// Masters.
+    /// The number of masters.
     pub masters: usize,
-    /// Minions that are processes of their own and work.
+    /// The number of minion processes that run jobs.
     pub workers: usize,
-    /// Minions that are processes of their own, and whose keys come and go.
+    /// The number of additional minion processes whose keys are accepted and revoked during the
+    /// run.
     pub guests: usize,
-    /// Minions of the swarm.
+    /// The number of simulated minions in the swarm. With 0, no swarm is started.
     pub swarm: usize,
-    /// What links the hosts.
+    /// The kind of network link between the hosts.
     pub wires: Wires,
-    /// Whether every master and the first minion have disks of their own.
+    /// Whether every master and the first minion get their own loop-device disk.
     pub disks: bool,
-    /// Whether the masters' clocks can be turned.
+    /// Whether the masters run under libfaketime, so that their wall clocks can be skewed.
     pub clocks: bool,
-    /// Lines of every master's configuration.
+    /// Extra YAML lines for every master's configuration.
     pub master_extra: String,
-    /// The planted bug, if any.
+    /// The name of the deliberate bug to switch on in the programs, if any.
     pub planted: Option<String>,
-    /// Decides what is drawn.
+    /// The seed for all random choices of the run.
     pub seed: u64,
 }
 
-/// Masters that may be without a majority, as bits; shared with clients.
+/// The masters that may currently be cut off from a majority, as a bit set. Nemeses mark masters,
+/// and workload clients read the marks through their clones.
 #[derive(Debug, Clone, Default)]
 pub struct Apart(Arc<AtomicU64>);
 
 impl Apart {
-    /// Marks these as well.
+    /// Adds the masters with these indexes to the set.
     pub fn mark(&self, masters: impl IntoIterator<Item = usize>) {
         let bits = masters.into_iter().fold(0, |bits, number| bits | 1 << number);
         self.0.fetch_or(bits, Ordering::SeqCst);
     }
 
-    /// Every master has a majority again.
+    /// Empties the set. Call this once every master can reach a majority again.
     pub fn clear(&self) {
         self.0.store(0, Ordering::SeqCst);
     }
 
-    /// Whether this one is marked.
+    /// Returns whether the master with this index may be cut off from a majority.
     pub fn is(&self, master: usize) -> bool {
         self.0.load(Ordering::SeqCst) & (1 << master) != 0
     }
 }
 
-/// A master that does not serve, however often it is started. The run ends there, and has failed.
+/// The error for a master that did not serve even after a second start. It ends the run as failed.
+/// The field is the master's name.
 #[derive(Debug, thiserror::Error)]
 #[error("{0} does not serve, and did not when it was started once more")]
 pub struct Down(pub String);
 
-/// The testbed.
+/// The running cluster of one Jepsen run, with the network and disks in which nemeses cause faults.
 pub struct Testbed {
-    /// Masters and minions. Declared first, so that its processes end before their disks and hosts
-    /// go.
+    /// The master and minion processes. This field is declared first so that the processes end
+    /// before their disks and hosts are removed.
     pub cluster: Cluster,
-    /// The swarm.
+    /// The process that simulates many minions, if the layout has one.
     pub swarm: Option<Swarm>,
-    /// Disks that can lose their power, be filled and be slow, if there are any.
+    /// The loop-device disks that can lose power, fill up or be throttled, if the layout has them.
     pub disks: Option<Disks>,
-    /// Hosts.
+    /// The network hosts and the links between them.
     pub net: Net,
-    /// What clients hold.
+    /// The state shared with workload clients: the masters' sockets, the run's clock and the
+    /// history.
     pub site: Site,
-    /// Who may be without a majority.
+    /// The masters that may currently be cut off from a majority.
     pub apart: Apart,
-    /// The dice of nemeses.
+    /// The seeded random number generator that nemeses use.
     pub rng: ChaCha8Rng,
-    /// What was asked for.
+    /// The layout from which this testbed was built.
     pub wanted: Layout,
-    /// Where everything is.
+    /// The directory that holds all files of the run.
     pub dir: PathBuf,
-    /// Disks that lost their power so far.
+    /// The number of times that a disk has lost power in this run.
     pub power_cycles: u32,
-    /// When the fault that is being made began to hurt.
+    /// The time since the start of the run at which the current fault first took effect, if it has.
     pub harmed: Option<Duration>,
-    /// When masters were started whose return is not in the history yet.
+    /// The start times of masters whose restart is not recorded in the history yet, by master
+    /// index.
     started: BTreeMap<usize, Duration>,
 }
 
 impl Testbed {
-    /// Brings everything up in `dir`.
-    pub async fn lay(wanted: Layout, dir: &Path) -> anyhow::Result<Self> {
-        let minions = wanted.workers + wanted.guests;
-        let net = Net::lay(wanted.masters, minions, wanted.wires, wanted.seed)
+    /// Creates the network and disks of `layout`, then starts its masters, minions and swarm. All
+    /// files go into `dir`.
+    ///
+    /// Fails if this machine lacks something that the layout needs (network namespaces, loop
+    /// devices, libfaketime, the binaries), or if a process does not come up.
+    pub async fn lay(layout: Layout, dir: &Path) -> anyhow::Result<Self> {
+        let minions = layout.workers + layout.guests;
+        let net = Net::lay(layout.masters, minions, layout.wires, layout.seed)
             .map_err(|error| Absent(error.to_string()))?;
-        let with_disks = (0..wanted.masters).map(Member::Master).chain([Member::Minion(0)]);
-        let disks = if wanted.disks { Some(Disks::make(dir, with_disks)?) } else { None };
+        let with_disks = (0..layout.masters).map(Member::Master).chain([Member::Minion(0)]);
+        let disks = if layout.disks { Some(Disks::make(dir, with_disks)?) } else { None };
 
-        let found = Binaries::find()?;
+        // Run the daemons through wrapper scripts that start each on its own network host.
+        let binaries = Binaries::find()?;
         let starters = dir.join("starters");
         let programs = Binaries {
-            cli: found.cli.clone(),
-            master: net::starter(&starters, &found.master)?,
-            minion: net::starter(&starters, &found.minion)?,
-            swarm: net::starter(&starters, &found.swarm)?,
+            cli: binaries.cli.clone(),
+            master: net::starter(&starters, &binaries.master)?,
+            minion: net::starter(&starters, &binaries.minion)?,
+            swarm: net::starter(&starters, &binaries.swarm)?,
         };
 
         let mut environment = super::faults::environment();
-        if let Some(planted) = &wanted.planted {
+        if let Some(planted) = &layout.planted {
             environment.insert(PLANTED.into(), planted.clone());
         }
 
-        if wanted.clocks {
+        if layout.clocks {
             environment.extend(super::nemesis::clock::environment(DIR_PLACEHOLDER)?);
-            for number in 1..=wanted.masters {
-                let own = dir.join(format!("master-{number}"));
-                std::fs::create_dir_all(&own)?;
-                super::nemesis::clock::set(&own, super::nemesis::clock::TRUE)?;
+            for number in 1..=layout.masters {
+                let master_dir = dir.join(format!("master-{number}"));
+                std::fs::create_dir_all(&master_dir)?;
+                super::nemesis::clock::set(&master_dir, super::nemesis::clock::TRUE)?;
             }
         }
 
         let plan = Plan {
-            masters: wanted.masters,
+            masters: layout.masters,
             minions,
             dir: dir.to_path_buf(),
             addresses: net.masters(),
             master_extra: format!(
                 "log_level: info\nconnections_per_address_max: 2000\n{RESERVE}{}",
-                wanted.master_extra
+                layout.master_extra
             ),
             minion_extra: "log_level: warn\n".into(),
             environment,
@@ -204,16 +221,19 @@ impl Testbed {
         };
 
         let mut cluster =
-            Cluster::bring_up_masters(plan, &mut |what| tracing::info!("{what}")).await?;
+            Cluster::bring_up_masters(plan, &mut |step| tracing::info!("{step}")).await?;
+
+        // Only the masters' clocks are skewed, so the minions run without libfaketime.
         for minion in &mut cluster.fleet.minions {
             super::nemesis::clock::forget(&mut minion.environment);
         }
 
+        // The jobs of the workloads record their runs in these directories.
         std::fs::create_dir_all(dir.join("marks"))?;
         std::fs::create_dir_all(dir.join(super::workload::starts::BATCH_LOGS))?;
 
         let sockets = cluster.fleet.masters.iter().map(Master::socket).collect();
-        let site = Site::new(sockets, dir, wanted.seed);
+        let site = Site::new(sockets, dir, layout.seed);
         let rng = site.rng(1);
         let mut testbed = Self {
             cluster,
@@ -223,7 +243,7 @@ impl Testbed {
             site,
             apart: Apart::default(),
             rng,
-            wanted,
+            wanted: layout,
             dir: dir.to_path_buf(),
             power_cycles: 0,
             harmed: None,
@@ -231,11 +251,12 @@ impl Testbed {
         };
 
         testbed.set("drain_spread_ms", 400).await?;
-        testbed.cluster.add_minions(&mut |what| tracing::info!("{what}")).await?;
+        testbed.cluster.add_minions(&mut |step| tracing::info!("{step}")).await?;
         testbed.start_swarm().await?;
         Ok(testbed)
     }
 
+    /// Changes the cluster setting `name` through the first master.
     async fn set(&self, name: &str, value: u64) -> anyhow::Result<()> {
         let mut client = self.cluster.client(0);
         client
@@ -245,6 +266,8 @@ impl Testbed {
         Ok(())
     }
 
+    /// Starts the swarm, accepts its keys and waits until all of its minions are ready. Does
+    /// nothing if the layout has no swarm.
     async fn start_swarm(&mut self) -> anyhow::Result<()> {
         if self.wanted.swarm == 0 {
             return Ok(());
@@ -252,7 +275,7 @@ impl Testbed {
 
         let fleet = &self.cluster.fleet;
         let port = fleet.ports().session;
-        let wanted = SwarmPlan {
+        let plan = SwarmPlan {
             program: fleet.binaries().swarm.clone(),
             count: self.wanted.swarm,
             workers: Some(1),
@@ -268,7 +291,7 @@ impl Testbed {
         };
 
         let count = self.wanted.swarm;
-        let mut swarm = Swarm::start(&wanted)?;
+        let mut swarm = Swarm::start(&plan)?;
         swarm
             .wait("every key to be pending", UP_TIMEOUT, |figures| figures.pending == count)
             .await?;
@@ -278,52 +301,64 @@ impl Testbed {
         Ok(())
     }
 
-    /// How many masters there are.
+    /// Returns the number of masters.
     pub fn masters(&self) -> usize {
         self.wanted.masters
     }
 
-    /// The name of a master.
+    /// Returns the name of the master with index `number`.
     pub fn name(&self, number: usize) -> String {
         self.cluster.fleet.masters[number].name.clone()
     }
 
-    /// Masters whose processes are meant to run.
+    /// Returns the indexes of the masters that were started and have not been stopped by the test.
+    /// Such a master may still have exited by itself.
     pub fn running(&self) -> Vec<usize> {
         let masters = self.cluster.fleet.masters.iter().enumerate();
         masters.filter(|(_, master)| master.process.is_some()).map(|(number, _)| number).collect()
     }
 
-    /// The cluster as one master sees it.
+    /// Returns the cluster status as master `number` reports it, or `None` if the request fails or
+    /// times out.
     pub async fn status(&self, number: usize) -> Option<ClusterStatus> {
         status_of(&self.site, number).await
     }
 
-    /// Who leads, as those with the newest term say.
+    /// Returns the index of the leader, as reported by the masters with the highest term. Returns
+    /// `None` if none of them knows a leader.
     pub async fn leader(&self) -> Option<usize> {
         let name = leader_of(&self.site).await?.0;
         self.cluster.fleet.masters.iter().position(|master| master.name == name)
     }
 
-    /// Who leads, waited for.
+    /// Waits until there is a leader and returns its index.
+    ///
+    /// Fails if there is none after [`UP_TIMEOUT`].
     pub async fn leader_soon(&self) -> anyhow::Result<usize> {
-        let end = self.site.now() + UP_TIMEOUT;
+        let deadline = self.site.now() + UP_TIMEOUT;
         loop {
             if let Some(leader) = self.leader().await {
                 return Ok(leader);
             }
-            ensure!(self.site.now() < end, "no master leads for {} s", UP_TIMEOUT.as_secs());
+            ensure!(self.site.now() < deadline, "no master leads for {} s", UP_TIMEOUT.as_secs());
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     }
 
-    /// So many different masters, drawn; the leader among them first if wanted.
+    /// Returns the indexes of `count` different masters, chosen at random.
+    ///
+    /// With `with_leader`, the current leader comes first. Otherwise it is chosen only if there are
+    /// too few followers.
     pub async fn draw(&mut self, count: usize, with_leader: bool) -> Vec<usize> {
         let leader = self.leader().await;
         self.draw_beside(leader, count, with_leader)
     }
 
-    /// The same, for a caller that has looked up the leader already.
+    /// Returns the indexes of `count` different random masters, for a caller that has already
+    /// looked up the `leader`.
+    ///
+    /// With `with_leader`, the leader comes first. Otherwise it is chosen only if there are too few
+    /// followers.
     pub fn draw_beside(
         &mut self,
         leader: Option<usize>,
@@ -345,48 +380,53 @@ impl Testbed {
         all
     }
 
-    /// One follower, drawn.
+    /// Returns the index of a random master that is not the leader.
     pub async fn follower(&mut self) -> usize {
         self.draw(1, false).await.first().copied().unwrap_or_default()
     }
 
-    /// A drawn number.
+    /// Returns a random number in `range`, from the seeded generator.
     pub fn pick(&mut self, range: std::ops::Range<usize>) -> usize {
         self.rng.random_range(range)
     }
 
-    /// A client of the masters that are meant to run.
+    /// Returns an API client for all masters that the test has not stopped.
     pub fn client(&self) -> Client {
         self.cluster.client_of(&self.running())
     }
 
-    /// A client of the masters but these.
-    pub fn client_without(&self, without: &[usize]) -> Client {
+    /// Returns an API client for the running masters except those in `excluded`.
+    pub fn client_without(&self, excluded: &[usize]) -> Client {
         let others: Vec<usize> =
-            self.running().into_iter().filter(|number| !without.contains(number)).collect();
+            self.running().into_iter().filter(|number| !excluded.contains(number)).collect();
         self.cluster.client_of(&others)
     }
 
-    /// From here on the fault that is being made hurts: gaps count from its first harm, and not
-    /// from the search for whom to harm.
+    /// Records that the current fault takes effect now. Later calls for the same fault do nothing.
+    ///
+    /// Gaps in availability are measured from this moment, so they do not include the time that the
+    /// nemesis spent choosing its victims.
     pub fn harm(&mut self) {
         let now = self.site.now();
         self.harmed.get_or_insert(now);
     }
 
-    /// Kills a master with -9; gives whether it ran.
+    /// Kills a master with SIGKILL and waits for its exit. Returns `false` if it was already
+    /// stopped.
     pub fn kill(&mut self, number: usize) -> bool {
         self.harm();
         self.cluster.fleet.masters[number].process.take().map(Process::kill).is_some()
     }
 
-    /// Starts a master.
+    /// Starts a master without waiting for it to serve.
+    ///
+    /// Fails if the process cannot be spawned.
     pub fn start(&mut self, number: usize) -> anyhow::Result<()> {
         self.started.insert(number, self.site.now());
         Ok(self.cluster.fleet.start_master(number)?)
     }
 
-    /// The process of a member; `None` while it is meant to be down.
+    /// Returns the process of a master or minion, which is `None` while the test has it stopped.
     pub fn process(&mut self, member: Member) -> &mut Option<Process> {
         match member {
             Member::Master(number) => &mut self.cluster.fleet.masters[number].process,
@@ -394,7 +434,9 @@ impl Testbed {
         }
     }
 
-    /// Starts a master or a minion.
+    /// Starts a master or a minion without waiting for it to come up.
+    ///
+    /// Fails if the process cannot be spawned.
     pub fn start_member(&mut self, member: Member) -> anyhow::Result<()> {
         match member {
             Member::Master(number) => self.start(number),
@@ -402,7 +444,10 @@ impl Testbed {
         }
     }
 
-    /// Stops a master, and waits until no code of it runs any more.
+    /// Pauses a master with SIGSTOP and waits for all of its threads to stop. Returns whether they
+    /// stopped in time.
+    ///
+    /// Fails if the master is not running.
     pub async fn freeze(&mut self, number: usize) -> anyhow::Result<bool> {
         self.harm();
         let process = self.cluster.fleet.masters[number].process.as_ref();
@@ -412,32 +457,42 @@ impl Testbed {
             .await)
     }
 
-    /// Lets a master go on.
+    /// Resumes a paused master. Does nothing if the master is not running.
     pub fn thaw(&self, number: usize) {
         if let Some(process) = &self.cluster.fleet.masters[number].process {
             process.thaw();
         }
     }
 
-    /// Runs `saltern-master WORDS…` for a master that does not run, on its host.
-    pub fn command(&self, number: usize, words: &[&str]) -> anyhow::Result<Output> {
+    /// Runs `saltern-master ARGS…` with the configuration of a stopped master, on that master's
+    /// host, and returns the output.
+    ///
+    /// Fails if the command cannot be spawned. The caller checks the exit status.
+    pub fn command(&self, number: usize, args: &[&str]) -> anyhow::Result<Output> {
         let mut command = Command::new(&self.cluster.fleet.binaries().master);
-        command.args(words).arg("-c").arg(self.cluster.fleet.masters[number].config());
+        command.args(args).arg("-c").arg(self.cluster.fleet.masters[number].config());
         if let Some(planted) = &self.wanted.planted {
             command.env(PLANTED, planted);
         }
         Ok(command.output()?)
     }
 
-    /// Writes down that a member did not come up, or ended by itself.
-    pub fn not_up(&self, member: &str, cause: String) {
-        let op = Op::Restart { member: member.to_owned(), cause: Some(cause) };
+    /// Records in the history that a master or minion did not come up or exited unexpectedly.
+    pub fn not_up(&self, member: &str, reason: String) {
+        let op = Op::Restart { member: member.to_owned(), cause: Some(reason) };
         self.site.record("nemesis", op, Outcome::Refused, self.site.now());
     }
 
-    /// Starts the masters that do not run and waits until every master serves: the end of a fault.
-    /// One that ended by itself, or does not serve, is a finding.
+    /// Ends a fault: starts every stopped master, waits until all masters serve, and then starts
+    /// every stopped minion.
+    ///
+    /// A process that exited by itself and a master that does not serve are recorded in the history
+    /// as failures. Such a master is restarted once more.
+    ///
+    /// Fails with [`MasterDown`] if the master still does not serve, and fails if a process cannot
+    /// be spawned.
     pub async fn make_whole(&mut self) -> anyhow::Result<()> {
+        // Start the masters that were stopped or have exited.
         for number in 0..self.masters() {
             let name = self.name(number);
             if let Some(ended) =
@@ -452,6 +507,7 @@ impl Testbed {
             }
         }
 
+        // Wait for each master, and give one that does not serve a second chance.
         for number in 0..self.masters() {
             if let Err(error) = self.cluster.wait_for_serving(number, UP_TIMEOUT).await {
                 let name = self.name(number);
@@ -471,6 +527,8 @@ impl Testbed {
         }
 
         self.apart.clear();
+
+        // Start the minions that were stopped or have exited.
         for number in 0..self.cluster.fleet.minions.len() {
             let minion = &mut self.cluster.fleet.minions[number];
             let id = minion.id.clone();
@@ -487,14 +545,18 @@ impl Testbed {
         Ok(())
     }
 
-    /// Waits until every master votes and is reached by all.
+    /// Waits until every master is a voter and is reachable from all others.
+    ///
+    /// Fails if that does not happen in time.
     pub async fn wait_for_voters(&mut self) -> anyhow::Result<()> {
         let count = self.masters();
         self.cluster.wait_for_voters(count).await?;
         Ok(())
     }
 
-    /// Accepts one key.
+    /// Accepts the key of `minion`, even if it was rejected earlier.
+    ///
+    /// Fails if the API request fails.
     pub async fn accept(&self, minion: &str) -> anyhow::Result<()> {
         let decision =
             KeyDecision { select: KeySelection::Glob(minion.into()), include_decided: true };
@@ -502,23 +564,25 @@ impl Testbed {
         Ok(())
     }
 
-    /// The names of these masters.
+    /// Returns the names of the masters with these indexes.
     pub fn names(&self, numbers: &[usize]) -> BTreeSet<String> {
         numbers.iter().map(|number| self.name(*number)).collect()
     }
 }
 
-/// The cluster as one master sees it.
+/// Returns the cluster status as master `number` reports it, or `None` if the request fails or
+/// times out.
 pub async fn status_of(site: &Site, number: usize) -> Option<ClusterStatus> {
     let mut client = site.client_of(number);
-    let ask = client.get::<ClusterStatus>("/v1/cluster/status", "");
-    tokio::time::timeout(STATUS_TIMEOUT, ask).await.ok()?.ok().map(|answer| answer.value)
+    let request = client.get::<ClusterStatus>("/v1/cluster/status", "");
+    tokio::time::timeout(STATUS_TIMEOUT, request).await.ok()?.ok().map(|response| response.value)
 }
 
-/// The name of who leads and its term, as those with the newest term say.
+/// Returns the leader's name and term, as reported by the masters with the highest term. Returns
+/// `None` if none of them knows a leader.
 pub async fn leader_of(site: &Site) -> Option<(String, u64)> {
-    let all = join_all((0..site.masters()).map(|number| status_of(site, number))).await;
-    let newest = all.iter().flatten().map(|status| status.term).max()?;
-    let told = all.into_iter().flatten().filter(|status| status.term == newest);
-    told.filter_map(|status| Some((status.leader?, newest))).next()
+    let statuses = join_all((0..site.masters()).map(|number| status_of(site, number))).await;
+    let highest_term = statuses.iter().flatten().map(|status| status.term).max()?;
+    let up_to_date = statuses.into_iter().flatten().filter(|status| status.term == highest_term);
+    up_to_date.filter_map(|status| Some((status.leader?, highest_term))).next()
 }

@@ -1,97 +1,117 @@
-//! What a campaign has to show: its volumes and its limits, each beside what was measured. Pure.
+//! The acceptance criteria of a test campaign (many simulated and real runs), each compared with
+//! its measured value. The criteria are minimum volumes of testing and maximum gaps in
+//! availability. This module does no I/O.
 //!
-//! **Invariant.** A limit that was not measured counts as missed: an incomplete campaign fails, and
-//! says what it lacks.
+//! A criterion that was not measured counts as missed, so an incomplete campaign fails and reports
+//! what is missing.
 
 use saltern_lab::measure::Spread;
 use std::fmt;
 
-/// Simulated seeds of a campaign.
+/// The minimum number of simulation seeds in a campaign.
 const SEEDS_MIN: u64 = 500;
 
-/// Operations on real processes.
+/// The minimum number of client operations on real processes in a campaign.
 const OPERATIONS_MIN: u64 = 300_000;
 
-/// Leaders that were struck and replaced. The gaps after a leader's kill are over as many.
+/// The minimum number of leader changes forced by a fault. It is also the minimum number of
+/// measured write gaps after a leader was killed.
 const FAILOVERS_MIN: u64 = 200;
 
-/// Power cycles of disks.
+/// The minimum number of simulated power failures of a disk in a campaign.
 const POWER_CYCLES_MIN: u64 = 60;
 
-/// Mixes that ran, with and without power loss.
+/// The minimum number of test mixes that must run both with and without power loss.
 const MIXES_MIN: u64 = 12;
 
-/// Writes after a leader's kill: half of the gaps, 99 % of them, and the longest, in milliseconds.
+/// The limits for the gap in writes after the leader is killed, in milliseconds: the median, the
+/// 99th percentile and the maximum.
 const WRITE_GAP_MS_MAX: [u64; 3] = [700, 2_000, 5_000];
 
-/// Minions after their master's kill: 99 % of the gaps, in milliseconds.
+/// The limit for the 99th percentile of the time that minions are detached after their master is
+/// killed, in milliseconds.
 const MINION_GAP_MS_MAX: u64 = 5_000;
 
-/// The first write after the whole cluster lost its power and the last master is back, in
-/// milliseconds.
+/// The maximum time to the first write after a power failure of the whole cluster, in milliseconds.
+/// It is measured from the return of the last master.
 const WHOLE_CLUSTER_MS_MAX: u64 = 10_000;
 
-/// What a campaign came to, as far as there are limits for it.
+/// The measurements of a test campaign that are compared with its acceptance criteria.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Figures {
-    /// Seeds of the simulation that came to their end.
+    /// The number of simulation seeds that have a result.
     pub seeds: u64,
-    /// Operations on real processes.
+    /// The number of client operations on real processes.
     pub operations: u64,
-    /// Changes of the leader that a fault forced.
+    /// The number of leader changes that a fault forced.
     pub failovers: u64,
-    /// Power cycles of disks.
+    /// The number of simulated power failures of a disk.
     pub power_cycles: u64,
-    /// Mixes that ran both with and without power loss.
+    /// The number of test mixes that ran both with and without power loss.
     pub mixes: u64,
-    /// Planted bugs that were caught, and how many there are.
+    /// The number of planted (deliberate) bugs that were caught, and the total number of planted
+    /// bugs.
     pub planted: [u64; 2],
-    /// Write gaps after a leader's process was killed.
+    /// The gap in writes after each kill of a leader's process, in milliseconds.
     pub leader_kills_ms: Vec<u64>,
-    /// Minion gaps after their master's process was killed.
+    /// The time that each minion was detached after its master's process was killed, in
+    /// milliseconds.
     pub minions_ms: Vec<u64>,
-    /// First writes after all masters lost their power, from the last one's return.
+    /// The time to the first write after each power failure of all masters, in milliseconds from
+    /// the return of the last master.
     pub whole_cluster_ms: Vec<u64>,
 }
 
-/// One thing that is asked of a campaign.
+/// One acceptance criterion of a test campaign, with its measured value. It is displayed as a row
+/// of a Markdown table.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Limit {
+    /// The name of the criterion.
     what: &'static str,
+    /// The required value, as text.
     asked: String,
+    /// The measured value, as text.
     measured: String,
-    /// Nothing: it was not measured.
+    /// Whether the criterion is met, or `None` if it was not measured.
     is_kept: Option<bool>,
 }
 
 impl Limit {
-    /// Whether it was measured, and is as it should be.
+    /// Returns whether the criterion was measured and is met.
     pub fn is_kept(&self) -> bool {
         self.is_kept == Some(true)
     }
 
-    /// Whether there is anything to hold against it.
+    /// Returns whether the campaign produced a measurement for this criterion.
     pub fn is_measured(&self) -> bool {
         self.is_kept.is_some()
     }
 
-    /// So many or more; none at all were not measured.
-    fn volume(what: &'static str, min: u64, measured: u64) -> Self {
-        let is_kept = (measured > 0).then_some(measured >= min);
-        Self { what, asked: format!("≥ {min}"), measured: measured.to_string(), is_kept }
+    /// Creates a criterion that requires a count of at least `min`. A count of zero means that it
+    /// was not measured.
+    fn volume(name: &'static str, min: u64, measured: u64) -> Self {
+        let is_met = (measured > 0).then_some(measured >= min);
+        Self {
+            what: name,
+            asked: format!("≥ {min}"),
+            measured: measured.to_string(),
+            is_kept: is_met,
+        }
     }
 
+    /// Creates a criterion for availability gaps in milliseconds, which is met if `is_met` accepts
+    /// their percentiles. An empty list means that it was not measured.
     fn gap(
-        what: &'static str,
-        asked: String,
+        name: &'static str,
+        required: String,
         gaps: &[u64],
-        is_kept: impl Fn(Spread) -> bool,
+        is_met: impl Fn(Spread) -> bool,
     ) -> Self {
         let spread = Spread::of(gaps);
         let measured = spread.map_or("–".into(), |Spread { count, p50, p99, max, .. }| {
             format!("p50 {p50} ms, p99 {p99} ms, longest {max} ms, of {count}")
         });
-        Self { what, asked, measured, is_kept: spread.map(is_kept) }
+        Self { what: name, asked: required, measured, is_kept: spread.map(is_met) }
     }
 }
 
@@ -106,34 +126,42 @@ impl fmt::Display for Limit {
     }
 }
 
-/// Everything that is asked of a campaign, held against these figures.
+/// Returns every acceptance criterion of a test campaign, evaluated against the measured `figures`.
 pub fn limits(figures: &Figures) -> Vec<Limit> {
     let [p50_max, p99_max, longest_max] = WRITE_GAP_MS_MAX;
-    let [caught, bugs] = figures.planted;
-    let killed = format!(
+    let [caught, total_bugs] = figures.planted;
+    let write_gap_required = format!(
         "p50 ≤ {p50_max} ms, p99 ≤ {p99_max} ms, longest ≤ {longest_max} ms, of ≥ {FAILOVERS_MIN}"
     );
-    let is_short = |gaps: Spread| {
+    let write_gaps_ok = |gaps: Spread| {
         let enough = gaps.count as u64 >= FAILOVERS_MIN;
         enough && gaps.p50 <= p50_max && gaps.p99 <= p99_max && gaps.max <= longest_max
     };
 
-    let minions = format!("p99 ≤ {MINION_GAP_MS_MAX} ms");
-    let whole = format!("longest ≤ {WHOLE_CLUSTER_MS_MAX} ms");
+    let minion_gap_required = format!("p99 ≤ {MINION_GAP_MS_MAX} ms");
+    let restart_required = format!("longest ≤ {WHOLE_CLUSTER_MS_MAX} ms");
     vec![
         Limit::volume("simulated seeds", SEEDS_MIN, figures.seeds),
         Limit::volume("operations on real processes", OPERATIONS_MIN, figures.operations),
         Limit::volume("leaders struck and replaced", FAILOVERS_MIN, figures.failovers),
         Limit::volume("power cycles of a disk", POWER_CYCLES_MIN, figures.power_cycles),
         Limit::volume("mixes with and without power loss", MIXES_MIN, figures.mixes),
-        Limit::volume("planted bugs caught", bugs, caught),
-        Limit::gap("write gap after a leader's kill", killed, &figures.leader_kills_ms, is_short),
-        Limit::gap("minion gap after its master's kill", minions, &figures.minions_ms, |gaps| {
-            gaps.p99 <= MINION_GAP_MS_MAX
-        }),
+        Limit::volume("planted bugs caught", total_bugs, caught),
+        Limit::gap(
+            "write gap after a leader's kill",
+            write_gap_required,
+            &figures.leader_kills_ms,
+            write_gaps_ok,
+        ),
+        Limit::gap(
+            "minion gap after its master's kill",
+            minion_gap_required,
+            &figures.minions_ms,
+            |gaps| gaps.p99 <= MINION_GAP_MS_MAX,
+        ),
         Limit::gap(
             "first write after the whole cluster lost power",
-            whole,
+            restart_required,
             &figures.whole_cluster_ms,
             |gaps| gaps.max <= WHOLE_CLUSTER_MS_MAX,
         ),
@@ -144,6 +172,7 @@ pub fn limits(figures: &Figures) -> Vec<Limit> {
 mod tests {
     use super::*;
 
+    /// Returns figures that meet every criterion exactly.
     fn whole() -> Figures {
         Figures {
             seeds: 500,
@@ -158,7 +187,7 @@ mod tests {
         }
     }
 
-    /// The limits that are not kept, by their words.
+    /// Returns the table row of each criterion that `figures` does not meet.
     fn broken(figures: &Figures) -> Vec<String> {
         limits(figures).iter().filter(|limit| !limit.is_kept()).map(ToString::to_string).collect()
     }
@@ -178,7 +207,9 @@ mod tests {
         let gaps = |median: u64, high: u64, longest: u64| {
             [vec![median; 150], vec![high; 49], vec![longest]].concat()
         };
-        for (spoilt, wanted) in [
+
+        // Each case makes one figure just too bad, and gives text from the row that must then fail.
+        for (figures, expected) in [
             (Figures { seeds: 499, ..whole() }, "| simulated seeds | ≥ 500 | 499 | **no** |"),
             (Figures { operations: 299_999, ..whole() }, "operations"),
             (Figures { failovers: 199, ..whole() }, "replaced"),
@@ -192,8 +223,8 @@ mod tests {
             (Figures { minions_ms: vec![5_001], ..whole() }, "minion gap"),
             (Figures { whole_cluster_ms: Vec::new(), ..whole() }, "| – | not measured |"),
         ] {
-            let broken = broken(&spoilt);
-            assert!(broken.len() == 1 && broken[0].contains(wanted), "{wanted} in {broken:?}");
+            let broken = broken(&figures);
+            assert!(broken.len() == 1 && broken[0].contains(expected), "{expected} in {broken:?}");
         }
     }
 }

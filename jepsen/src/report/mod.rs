@@ -23,13 +23,14 @@ use saltern_lab::timeline::{Series, draw};
 use saltern_wire::time::human_millis;
 use std::collections::BTreeMap;
 
-/// The most violations that are shown in detail. The rest are only counted.
+/// The maximum number of violations that the report shows in detail. The rest are only counted.
 const VIOLATIONS_MAX: usize = 40;
 
-/// The most operations that are shown for one violation.
+/// The maximum number of operations that the report shows for one violation.
 const OPERATIONS_MAX: usize = 30;
 
-/// The most characters that are shown of one operation. The returns of a job can fill pages.
+/// The maximum number of characters that the report shows of one operation. The returns of a job
+/// could otherwise fill pages.
 const LINE_CHARS_MAX: usize = 400;
 
 /// The entries of the timeline's legend: CSS class and label.
@@ -43,7 +44,7 @@ const LEGEND: [(&str, &str); 7] = [
     ("fault", "a fault"),
 ];
 
-/// A finished run, with everything that its report shows.
+/// A finished Jepsen run, with everything that its HTML report shows.
 pub struct Run<'a> {
     /// The name of the run, such as `real: partitions`.
     pub title: String,
@@ -249,6 +250,7 @@ fn availability_table(operations: &[Operation]) -> Markup {
     table_section("Availability", &["gap", "times", "p50", "p90", "p99", "longest"], rows)
 }
 
+/// Renders a section with a heading and a table of `rows` under these column titles.
 fn table_section(heading: &str, columns: &[&str], rows: Markup) -> Markup {
     html! {
         section {

@@ -1,4 +1,5 @@
-//! What a history looks like over time. Pure: from operations to numbers that can be drawn.
+//! Converts the history of a run into time series that the report can draw. This module does no
+//! I/O.
 
 use crate::check::availability::kind;
 use saltern_history::{Op, Operation};
@@ -6,22 +7,30 @@ use saltern_lab::measure::Spread;
 use saltern_lab::timeline::{Band, Ended, Series, successive};
 use std::collections::{BTreeMap, BTreeSet};
 
+/// Converts nanoseconds to whole milliseconds.
 fn ms(ns: u64) -> u64 {
     ns / 1_000_000
 }
 
-/// The series of a history.
+/// Computes the time series of a run's history: operation outcomes and latencies, phases, leaders,
+/// faults, and the number of attached minions.
 pub fn of(operations: &[Operation]) -> Series {
     let end_ms = |operation: &Operation| ms(operation.begun_ns.max(operation.ended().unwrap_or(0)));
     let length_ms = operations.iter().map(end_ms).max().unwrap_or_default().max(1);
-    let mut ended = Vec::new();
+    let mut outcomes = Vec::new();
 
     let mut phases = Vec::new();
     let mut leaders = Vec::new();
     let mut faults = Vec::new();
+
+    // Sort each record into the series to which it belongs.
     for operation in operations {
         let from_ms = ms(operation.begun_ns);
         let to_ms = end_ms(operation);
+        #[expect(
+            clippy::wildcard_enum_match_arm,
+            reason = "all client operations are counted alike"
+        )]
         match &operation.op {
             Op::Phase { phase } => phases.push((from_ms, phase.as_str())),
             Op::Leads { master, .. } => leaders.push((from_ms, master.as_str())),
@@ -29,9 +38,9 @@ pub fn of(operations: &[Operation]) -> Series {
                 faults.push(Band { from_ms, to_ms, name: kind(strike), title: strike.clone() })
             }
             op if !op.is_of_a_client() => {}
-            _ if operation.ok => ended.push((to_ms, Ended::Done(to_ms - from_ms))),
-            _ if operation.is_refused() => ended.push((to_ms, Ended::Refused)),
-            _ => ended.push((to_ms, Ended::Unknown)),
+            _ if operation.ok => outcomes.push((to_ms, Ended::Done(to_ms - from_ms))),
+            _ if operation.is_refused() => outcomes.push((to_ms, Ended::Refused)),
+            _ => outcomes.push((to_ms, Ended::Unknown)),
         }
     }
 
@@ -41,10 +50,12 @@ pub fn of(operations: &[Operation]) -> Series {
         leaders: successive(leaders.into_iter(), length_ms),
         faults,
         minions: minions_of(operations),
-        ..Series::new(length_ms, ended.into_iter())
+        ..Series::new(length_ms, outcomes.into_iter())
     }
 }
 
+/// Returns the number of attached minions over time, as (milliseconds since the start, count) after
+/// each attach or detach.
 fn minions_of(operations: &[Operation]) -> Vec<(u64, u64)> {
     let mut changes: Vec<(u64, &str, bool)> = Vec::new();
     for operation in operations {
@@ -54,34 +65,40 @@ fn minions_of(operations: &[Operation]) -> Vec<(u64, u64)> {
     }
 
     changes.sort_unstable();
-    let mut working = BTreeSet::new();
+    let mut attached = BTreeSet::new();
     let mut counts = Vec::new();
-    for (at, minion, works) in changes {
-        if works {
-            working.insert(minion);
+    for (at_ms, minion, is_attached) in changes {
+        if is_attached {
+            attached.insert(minion);
         } else {
-            working.remove(minion);
+            attached.remove(minion);
         }
-        counts.push((at, working.len() as u64));
+        counts.push((at_ms, attached.len() as u64));
     }
 
     counts
 }
 
-/// What became of each kind of operation: name, carried out, refused, unknown, and how long those
-/// took that were carried out.
+/// Summarizes each kind of client operation. Returns its name, the counts of
+/// `[succeeded, refused, unknown]` outcomes, and the latency percentiles of the successful
+/// operations in milliseconds (`None` if none succeeded).
 pub fn kinds(operations: &[Operation]) -> Vec<(String, [u64; 3], Option<Spread>)> {
     let mut kinds: BTreeMap<String, ([u64; 3], Vec<u64>)> = BTreeMap::new();
     for operation in operations.iter().filter(|operation| operation.op.is_of_a_client()) {
-        let (counts, took) = kinds.entry(operation.op.name()).or_default();
-        counts[if operation.ok { 0 } else { 1 + usize::from(operation.is_unknown()) }] += 1;
-
-        took.extend(
-            operation
-                .ended()
-                .filter(|_| operation.ok)
-                .map(|end| ms(end.saturating_sub(operation.begun_ns))),
-        );
+        let (counts, latencies_ms) = kinds.entry(operation.op.name()).or_default();
+        if operation.ok {
+            counts[0] += 1;
+            if let Some(end) = operation.ended() {
+                latencies_ms.push(ms(end.saturating_sub(operation.begun_ns)));
+            }
+        } else if operation.is_unknown() {
+            counts[2] += 1;
+        } else {
+            counts[1] += 1;
+        }
     }
-    kinds.into_iter().map(|(name, (counts, took))| (name, counts, Spread::of(&took))).collect()
+    kinds
+        .into_iter()
+        .map(|(name, (counts, latencies_ms))| (name, counts, Spread::of(&latencies_ms)))
+        .collect()
 }

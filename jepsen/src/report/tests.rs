@@ -1,5 +1,5 @@
-//! Pages: everything in one file, nothing that runs, whatever a history contains; and the
-//! operations that show an anomaly.
+//! Tests of the HTML report. The page must be self-contained, contain no scripts whatever the
+//! history holds, and show the operations that are evidence for each violation.
 
 use super::series::{self, kinds};
 use super::{Run, page};
@@ -8,28 +8,31 @@ use saltern_history::{NEVER, Op, Operation};
 use saltern_lab::timeline::Band;
 use std::collections::BTreeSet;
 
+/// Returns a successful operation of the client `process`, with times in milliseconds.
 fn at(process: &str, op: Op, begun_ms: u64, ended_ms: u64) -> Operation {
     let begun_ns = begun_ms * 1_000_000;
     let ended_ns = (ended_ms * 1_000_000) as i64;
     Operation { process: process.into(), op, ok: true, revision: begun_ms, begun_ns, ended_ns }
 }
 
+/// Returns a 10 ms write to a register whose name needs HTML escaping.
 fn set(value: u64, begun_ms: u64) -> Operation {
     at("writer", Op::SetRegister { register: "<r&1>".into(), value }, begun_ms, begun_ms + 10)
 }
 
+/// Returns a 20-second history with 400 writes, two faults, a leader change and a minion failover.
 fn history() -> Vec<Operation> {
-    let strike = |words: &str, begun, ended| {
+    let fault = |description: &str, begun, ended| {
         let victims = BTreeSet::from(["m1".to_owned()]);
-        at("nemesis", Op::Strike { strike: words.into(), victims }, begun, ended)
+        at("nemesis", Op::Strike { strike: description.into(), victims }, begun, ended)
     };
 
-    let works = |name: &str, master: Option<&str>, when| {
+    let attached = |name: &str, master: Option<&str>, at_ms| {
         at(
             "watch",
             Op::Works { minion: name.into(), master: master.map(str::to_owned) },
-            when,
-            when,
+            at_ms,
+            at_ms,
         )
     };
 
@@ -37,18 +40,20 @@ fn history() -> Vec<Operation> {
     history.extend([
         at("nemesis", Op::Phase { phase: "quiet".into() }, 0, 0),
         at("nemesis", Op::Phase { phase: "faults".into() }, 4_000, 4_000),
-        strike("kill m1 <now>", 5_000, 6_000),
-        strike("partition halves", 9_000, 12_000),
+        fault("kill m1 <now>", 5_000, 6_000),
+        fault("partition halves", 9_000, 12_000),
         at("watch", Op::Leads { master: "m1".into(), term: 1 }, 100, 100),
         at("watch", Op::Leads { master: "m2".into(), term: 2 }, 5_400, 5_400),
-        works("a", Some("m1"), 200),
-        works("b", Some("m1"), 300),
-        works("a", None, 5_100),
-        works("a", Some("m2"), 5_900),
+        attached("a", Some("m1"), 200),
+        attached("b", Some("m1"), 300),
+        attached("a", None, 5_100),
+        attached("a", Some("m2"), 5_900),
     ]);
 
+    // One write is refused, and one has an unknown outcome.
     history[7].ok = false;
-    (history[8].ok, history[8].ended_ns) = (false, NEVER);
+    history[8].ok = false;
+    history[8].ended_ns = NEVER;
     history
 }
 
@@ -98,14 +103,15 @@ fn a_page_is_whole_in_itself_and_runs_nothing() {
         violations: &violations,
     };
 
+    // The page loads no external resource, and text from the history is escaped.
     let page = page(&run);
-    for never in
+    for forbidden in
         ["<script", "http:", "https:", "src=", "@import", "url(", "<r&1>", "<now>", "a <read>"]
     {
-        assert!(!page.contains(never), "{never}");
+        assert!(!page.contains(forbidden), "{forbidden}");
     }
 
-    for wanted in [
+    for expected in [
         "&lt;r&amp;1&gt;",
         "class=\"fail\"",
         "class=\"m1\"",
@@ -113,15 +119,17 @@ fn a_page_is_whole_in_itself_and_runs_nothing() {
         "Anomalies (3)",
         "p99",
     ] {
-        assert!(page.contains(wanted), "{wanted}");
+        assert!(page.contains(expected), "{expected}");
     }
 
     assert_eq!(page.matches("<svg").count(), page.matches("</svg>").count());
 
-    // An operation that is named by its place stands under the anomaly, and the newest ones on a
-    // register.
+    // A violation shows the operation that it refers to by client and time (write 7), and the
+    // newest operations on the register that it names (write 400).
     assert_eq!(page.matches("&quot;v&quot;:7,").count(), 1, "the operation that is named");
     assert!(page.contains("&quot;v&quot;:400"), "the operations that show it");
+
+    // Set `SALTERN_PAGE` to save the page and view it in a browser.
     if let Ok(path) = std::env::var("SALTERN_PAGE") {
         std::fs::write(path, page).expect("written where it was asked for");
     }

@@ -1,23 +1,23 @@
-//! As much of Cargo.toml as the checks need: which crates are named as dependencies, and where a
-//! version stands.
+//! A minimal parser of `Cargo.toml` for the repository checks. It finds a crate's dependencies, and
+//! whether each takes its version from the workspace.
 
 use super::source::File;
 
-/// A crate's dependencies.
+/// The dependencies that one crate's `Cargo.toml` declares.
 pub struct Manifest {
-    /// Where it is.
+    /// The path of the manifest, relative to the repository's root.
     pub path: String,
-    /// What the crate itself links, on any platform.
+    /// The names of the crate's normal dependencies, for any platform.
     pub dependencies: Vec<String>,
-    /// What only its tests and its build use.
+    /// The names of the crate's dev-dependencies and build-dependencies.
     pub others: Vec<String>,
-    /// Lines with a dependency that is not taken from the workspace's table.
+    /// The numbers of the lines that declare a dependency without inheriting it from the workspace.
     pub unshared: Vec<usize>,
 }
 
 impl Manifest {
-    /// Reads `[dependencies]`, `[dev-dependencies]`, `[build-dependencies]` and their forms per
-    /// target.
+    /// Parses the `[dependencies]`, `[dev-dependencies]` and `[build-dependencies]` tables of a
+    /// manifest, including their target-specific forms.
     pub fn read(file: &File) -> Self {
         let mut manifest = Self {
             path: file.path.clone(),
@@ -27,38 +27,40 @@ impl Manifest {
         };
 
         let mut section = String::new();
-        for (at, line) in file.lines() {
+        for (line_number, line) in file.lines() {
             let line = line.split(" #").next().unwrap_or_default().trim();
             if let Some(header) = line.strip_prefix('[') {
                 section = header.trim_matches(['[', ']']).to_owned();
+
+                // A header such as `[dependencies.serde]` declares a dependency by itself.
                 if let Some((table, name)) = section.clone().rsplit_once("dependencies.") {
                     manifest.put(&format!("{table}dependencies"), name);
                 }
                 continue;
             }
 
-            let Some((key, value)) =
-                line.split_once('=').filter(|_| section.ends_with("dependencies"))
-            else {
+            if !section.ends_with("dependencies") {
                 continue;
-            };
+            }
+            let Some((key, value)) = line.split_once('=') else { continue };
 
             let key = key.trim();
             let name = key.split('.').next().unwrap_or(key);
             manifest.put(&section, name);
             if !key.ends_with(".workspace") && !value.contains("workspace = true") {
-                manifest.unshared.push(at);
+                manifest.unshared.push(line_number);
             }
         }
 
         manifest
     }
 
-    /// Everything that is named.
+    /// Returns the names of all dependencies, including those for tests and the build.
     pub fn all(&self) -> impl Iterator<Item = &str> {
         self.dependencies.iter().chain(&self.others).map(String::as_str)
     }
 
+    /// Adds the dependency `name` to the list that matches the manifest table `section`.
     fn put(&mut self, section: &str, name: &str) {
         let linked =
             !section.ends_with("dev-dependencies") && !section.ends_with("build-dependencies");
@@ -67,7 +69,7 @@ impl Manifest {
     }
 }
 
-/// The names in `[workspace.dependencies]`.
+/// Returns the names in the `[workspace.dependencies]` table, given the text of the root manifest.
 pub fn workspace_dependencies(root: &str) -> Vec<String> {
     let inside = root.lines().skip_while(|line| line.trim() != "[workspace.dependencies]").skip(1);
     let entries =

@@ -1,13 +1,14 @@
-//! Functions and states reach files through `saltern_host`, which applies the rule for links, and
-//! not by name.
+//! Checks that execution functions and states access files through `saltern_host`, and never open a
+//! path directly. `saltern_host` refuses to follow a symbolic link that another user may have
+//! planted.
 
 use super::source::{File, code, is_word, repository};
 use crate::{clean, noticed};
 
-/// The code that handles the paths that jobs name.
+/// The directories with the code that handles paths chosen by jobs.
 const CHECKED: [&str; 2] = ["minion/modules/src/", "minion/states/src/run/"];
 
-/// Files that may open paths by name, because no job chooses those paths.
+/// The files that may open paths directly, because no job chooses those paths.
 const ALLOWED: &[&str] = &[
     // Fixed paths in /proc, /sys and /etc.
     "minion/modules/src/grains/facts.rs",
@@ -28,13 +29,14 @@ const ALLOWED: &[&str] = &[
     "minion/states/src/run/roots.rs",
 ];
 
-/// What may follow `fs::`, because it takes a descriptor or the pinned path of a `Place`.
+/// The `fs::` functions that are allowed everywhere, because they take a file descriptor or a path
+/// that `saltern_host` has already resolved and pinned.
 const HARMLESS: [&str; 3] = ["fstatvfs", "lgetxattr", "lsetxattr"];
 
 /// Returns whether `line` calls a function that resolves a path by name.
 fn opens_by_name(line: &str) -> bool {
-    // What follows `word` wherever it begins a name, and so is not the end of `Refs::` or
-    // `TemporaryFile::`.
+    // Returns the rest of the line after each occurrence of `word` at the start of a name. This
+    // excludes the ends of longer names, such as `Refs::` or `TemporaryFile::`.
     let after = |word: &'static str| {
         let starts =
             line.match_indices(word).map(|(at, _)| at).filter(|at| !line[..*at].ends_with(is_word));
@@ -57,6 +59,8 @@ fn opens_by_name(line: &str) -> bool {
     calls_fs_function || opens_file.into_iter().any(|call| after(call).next().is_some())
 }
 
+/// Returns a complaint for each line of product code in the checked directories that opens a path
+/// directly.
 fn direct_file_access(files: &[File]) -> Vec<String> {
     let is_checked = |file: &&File| {
         file.is_rust()

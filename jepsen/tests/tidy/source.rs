@@ -1,44 +1,47 @@
-//! The repository as the checks see it: text files, and Rust without its comments and texts.
+//! Loads the repository's text files for the checks, and strips comments and string literals from
+//! Rust code.
 
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
-/// One text file.
+/// A text file of the repository.
 #[derive(Debug, Clone)]
 pub struct File {
-    /// From the root of the repository, with slashes.
+    /// The path relative to the repository's root, with forward slashes.
     pub path: String,
-    /// What it holds.
+    /// The content of the file.
     pub text: String,
-    /// Whether it is executable.
+    /// Whether the file has an execute permission bit.
     pub executable: bool,
 }
 
 impl File {
-    /// A file that exists nowhere: what the checks are tried on.
+    /// Creates an in-memory file, for testing that a check finds a violation.
     pub fn made_up(path: &str, text: &str) -> Self {
         Self { path: path.into(), text: text.into(), executable: false }
     }
 
-    /// Whether it is a Rust source.
+    /// Returns whether the file is Rust source code.
     pub fn is_rust(&self) -> bool {
         self.path.ends_with(".rs")
     }
 
-    /// Lines with their numbers, from 1.
+    /// Returns the file's lines with their numbers, starting at 1.
     pub fn lines(&self) -> impl Iterator<Item = (usize, &str)> {
         self.text.lines().enumerate().map(|(at, line)| (at + 1, line))
     }
 }
 
-/// Dotfolders that belong to the repository; any other is some tool's own.
+/// The hidden directories that belong to the repository. Any other hidden directory belongs to a
+/// tool and is skipped.
 const DOTFOLDERS: [&str; 4] = [".cargo", ".ci", ".config", ".github"];
 
-/// What `ops/setup` writes for this machine; version control ignores it.
+/// The machine-specific file that `ops/setup` generates. Version control ignores it, and so do the
+/// checks.
 const WRITTEN_HERE: &str = ".cargo/rocksdb.toml";
 
-/// Every text file of the repository, sorted by path. Build results and tools' own directories are
-/// left out, and so is what is not UTF-8: recorded bytes are not prose.
+/// Returns every text file of the repository, sorted by path. Skips build output, the hidden
+/// directories of tools, and files that are not UTF-8, such as binary test data.
 pub fn repository() -> Vec<File> {
     let root =
         Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("jepsen/ lies in the repository");
@@ -48,7 +51,7 @@ pub fn repository() -> Vec<File> {
     files
 }
 
-/// The directories at the top, without dotfiles and what version control ignores.
+/// Returns the names of the repository's top-level directories, except hidden ones and `target`.
 pub fn top_dirs() -> Vec<String> {
     let root =
         Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("jepsen/ lies in the repository");
@@ -61,6 +64,7 @@ pub fn top_dirs() -> Vec<String> {
     dirs.filter(|name| !name.starts_with('.') && name != "target").collect()
 }
 
+/// Appends the text files under `dir` to `files`, recursively, with paths relative to `root`.
 fn collect(root: &Path, dir: &Path, files: &mut Vec<File>) {
     for entry in std::fs::read_dir(dir).expect("a directory can be listed") {
         let entry = entry.expect("a directory can be listed");
@@ -70,8 +74,9 @@ fn collect(root: &Path, dir: &Path, files: &mut Vec<File>) {
         let kind = entry.file_type().expect("a file has a type");
         let name = name.to_string_lossy();
         let is_build_output = dir == root && name == "target";
-        let own = !is_build_output && (!name.starts_with('.') || DOTFOLDERS.contains(&&*name));
-        if kind.is_dir() && own {
+        let is_tracked =
+            !is_build_output && (!name.starts_with('.') || DOTFOLDERS.contains(&&*name));
+        if kind.is_dir() && is_tracked {
             collect(root, &path, files);
         } else if kind.is_file() && !path.ends_with(WRITTEN_HERE) {
             let Ok(text) = std::fs::read_to_string(&path) else { continue };
@@ -87,13 +92,14 @@ fn collect(root: &Path, dir: &Path, files: &mut Vec<File>) {
     }
 }
 
-/// Rust with comments and the insides of texts blanked, so that what is left is code. Line breaks
-/// stay where they are.
+/// Returns Rust `source` with comments and string and character literals replaced by spaces. Line
+/// breaks are kept, so line numbers stay the same.
 pub fn code(source: &str) -> String {
     let chars: Vec<char> = source.chars().collect();
     let mut out = String::with_capacity(source.len());
     let mut at = 0;
     while at < chars.len() {
+        // Measure the comment or literal that starts here. A length of 0 means ordinary code.
         let len = match chars[at] {
             '/' if chars.get(at + 1) == Some(&'/') => {
                 until(&chars, at, |chars, at| chars[at] == '\n')
@@ -119,12 +125,12 @@ pub fn code(source: &str) -> String {
     out
 }
 
-/// Whether `c` may stand in a name.
+/// Returns whether `c` can be part of an identifier.
 pub fn is_word(c: char) -> bool {
     c.is_alphanumeric() || c == '_'
 }
 
-/// Whether `word` stands in `line`, not as a part of a longer name.
+/// Returns whether `line` contains `word` on its own, and not only as part of a longer identifier.
 pub fn names(line: &str, word: &str) -> bool {
     line.match_indices(word).any(|(at, _)| {
         let before = line[..at].chars().next_back();
@@ -133,10 +139,13 @@ pub fn names(line: &str, word: &str) -> bool {
     })
 }
 
+/// Returns the number of characters from index `from` up to the first index that satisfies `end`,
+/// or up to the end of `chars`.
 fn until(chars: &[char], from: usize, end: impl Fn(&[char], usize) -> bool) -> usize {
     (from..chars.len()).find(|at| end(chars, *at)).unwrap_or(chars.len()) - from
 }
 
+/// Returns the length of the block comment that starts at `from`, including nested comments.
 fn block_comment(chars: &[char], from: usize) -> usize {
     let mut depth = 0;
     let mut at = from;
@@ -159,6 +168,7 @@ fn block_comment(chars: &[char], from: usize) -> usize {
     chars.len() - from
 }
 
+/// Returns the length of the string literal that starts at `from`, including its quotes.
 fn quoted(chars: &[char], from: usize) -> usize {
     let mut at = from + 1;
     while at < chars.len() && chars[at] != '"' {
@@ -167,7 +177,8 @@ fn quoted(chars: &[char], from: usize) -> usize {
     (at + 1).min(chars.len()) - from
 }
 
-/// `r"…"`, `r#"…"#`: `None` if no raw text begins here.
+/// Returns the length of the raw string literal (`r"…"` or `r#"…"#`) whose `r` is at `from`, or
+/// `None` if no raw string starts there.
 fn raw(chars: &[char], from: usize) -> Option<usize> {
     let hashes = until(chars, from + 1, |chars, at| chars[at] != '#');
     if chars.get(from + 1 + hashes) != Some(&'"') {
@@ -183,7 +194,8 @@ fn raw(chars: &[char], from: usize) -> Option<usize> {
     Some((body + until(chars, body, closed) + 1 + hashes).min(chars.len()) - from)
 }
 
-/// `'x'`, `'\n'`: `None` for a lifetime.
+/// Returns the length of the character literal (such as `'x'` or `'\n'`) that starts at `from`, or
+/// `None` if the quote starts a lifetime.
 fn character(chars: &[char], from: usize) -> Option<usize> {
     match (chars.get(from + 1)?, chars.get(from + 2)) {
         ('\\', _) => Some(until(chars, from + 3, |chars, at| chars[at] == '\'') + 4)

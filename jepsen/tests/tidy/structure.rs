@@ -1,13 +1,15 @@
-//! The inside of each crate: no cycle between its modules, and comments that name who acts.
+//! Checks that no crate has an import cycle between its modules, and that comments avoid vague
+//! pronouns.
 
 use super::source::{File, code, is_word, names, repository};
 use crate::{FLOORS, clean, noticed};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Words that hide who acts.
+/// The pronouns that comments must not use, because they hide which component acts.
 const VAGUE: [&str; 5] = ["whoever", "nobody", "somebody", "everybody", "anybody"];
 
-/// The files of the crate in `dir` without their tests: the path of each module, and its text.
+/// Returns the module path and the text of each source file of the crate in `dir`. Test files, fuzz
+/// code and inline test modules are left out.
 fn product<'a>(files: &'a [File], dir: &'a str) -> impl Iterator<Item = (Vec<&'a str>, &'a str)> {
     files.iter().filter_map(move |file| {
         let path = file.path.strip_prefix(dir)?.strip_prefix("/src/")?.strip_suffix(".rs")?;
@@ -17,12 +19,15 @@ fn product<'a>(files: &'a [File], dir: &'a str) -> impl Iterator<Item = (Vec<&'a
     })
 }
 
-/// The names that follow `root` in `code`: `a` and `c` of `crate::{a::b, c}`.
+/// Returns the path segments that directly follow the prefix `root` in `code`. For the prefix
+/// `crate::` and the code `crate::{a::b, c}`, these include `a` and `c`.
 fn named_after(code: &str, root: &str) -> Vec<String> {
     let word = |text: &str| text.trim_start().chars().take_while(|c| is_word(*c)).collect();
     let mut found = Vec::new();
     for rest in code.split(root).skip(1) {
         found.push(word(rest));
+
+        // If a braced list follows, take the first segment of each of its top-level entries.
         let mut depth = 0;
         for (at, c) in rest.char_indices() {
             depth += i32::from(c == '{') - i32::from(c == '}');
@@ -37,10 +42,11 @@ fn named_after(code: &str, root: &str) -> Vec<String> {
     found
 }
 
-/// Top-level modules of one crate that import each other in a circle.
+/// Returns a complaint for each crate whose top-level modules import each other in a cycle.
 fn cycles(files: &[File]) -> Vec<String> {
     let mut complaints = Vec::new();
     for (name, dir, _) in FLOORS {
+        // Map each top-level module to the others that it refers to.
         let mut imports: BTreeMap<&str, BTreeSet<String>> = BTreeMap::new();
         for (module, text) in product(files, dir) {
             let code = code(text);
@@ -55,8 +61,8 @@ fn cycles(files: &[File]) -> Vec<String> {
                 .extend(used.into_iter().filter(|used| used != module[0]));
         }
 
-        // A module that imports none of those that are left, or that none of them imports, is in no
-        // cycle.
+        // Repeatedly remove a module that imports no remaining module, or that none of them
+        // imports. Such a module is in no cycle, so any remainder contains one.
         while let Some(free) = imports.keys().copied().find(|module| {
             !imports[module].iter().any(|used| imports.contains_key(used.as_str()))
                 || !imports.values().any(|used| used.contains(*module))
@@ -91,7 +97,8 @@ fn no_modules_import_each_other_in_a_circle() {
     clean(cycles(&with("// crate::a\n#[cfg(test)]\nmod tests { use crate::a; }")));
 }
 
-/// Comments that do not name who acts. A word in backquotes is a name, such as the user `nobody`.
+/// Returns a complaint for each vague pronoun in a comment. Text in backquotes is ignored, because
+/// it is a name, such as the user `nobody`.
 fn vague(files: &[File]) -> Vec<String> {
     let mut complaints = Vec::new();
     for file in files.iter().filter(|file| file.is_rust()) {

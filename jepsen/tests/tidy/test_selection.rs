@@ -7,7 +7,9 @@ use std::path::Path;
 use std::process::Command;
 use tempfile::TempDir;
 
+/// The file that lists the optional tests, with their durations and the paths that they cover.
 const LIST: &str = "jepsen/optional-tests.txt";
+/// The script that selects optional tests for a commit.
 const SCRIPT: &str = "jepsen/select-tests";
 
 /// The reason that the script prints for a comparison that the change requires.
@@ -56,7 +58,8 @@ fn test_names(file: &File) -> Vec<String> {
     names
 }
 
-/// Reports the prefixes in the list and in `ops/test` that match no test or no path.
+/// Returns a complaint for each test name prefix or path prefix, in the list of optional tests or
+/// in `ops/test`, that matches nothing.
 fn stale_prefixes(files: &[File]) -> Vec<String> {
     let tests: Vec<String> = files.iter().flat_map(test_names).collect();
     let mut complaints = Vec::new();
@@ -97,10 +100,11 @@ fn every_listed_test_and_path_exists() {
     noticed(&with_list("log::slow:: 30 store/gone"), &["store/gone"]);
 }
 
-/// A temporary directory with a copy of the script and its list.
+/// A temporary directory with copies of `jepsen/select-tests` and the list of optional tests.
 struct Checkout(TempDir);
 
 impl Checkout {
+    /// Creates a checkout that is not a git repository.
     fn without_git() -> Self {
         let checkout = Self(tempfile::tempdir().expect("a directory"));
         let jepsen = Path::new(env!("CARGO_MANIFEST_DIR")).display();

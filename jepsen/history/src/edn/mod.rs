@@ -1,68 +1,72 @@
-//! Histories as Jepsen writes them: EDN, one map a line, an invocation and a completion for every
-//! operation.
+//! Converts histories to and from Jepsen's EDN format. Each line is one map, and each operation has
+//! two lines: an invocation and a completion.
 //!
 //! ```text
 //!   {:index 0, :type :invoke, :process 0, :f :set_register, :value 7, :key "r", :time 5, …}
 //!   {:index 1, :type :ok,     :process 0, :f :set_register, :value 7, :key "r", :time 9, …}
 //! ```
 //!
-//! * `:type` is `:ok`, `:fail` for a refusal (it did not happen) and `:info` for an outcome that
-//!   the client never learned. Those stand
-//! at the   end, where they may still happen.
-//! * `:process` is a number. A client gets a new one after an unknown outcome and wherever its
-//!   operations overlap, so that every process does one thing after another. Faults and phases are
-//!   of the process `:nemesis`.
-//! * `:value` is the argument at the begin and what was observed at the end. Appends and reads of
-//!   lists are transactions in Elle's form, `:f :txn, :value [[:append "1/a" 5] [:r "1/b" [1 2]]]`,
-//!   so that its list-append checker reads the file as it is.
-//! * Whatever else Saltern's line has stands under keys of its own ([`OWN`]), so that [`read`]
-//!   gives back the same history.
+//! * `:type` is `:ok` for a success, `:fail` for a refusal (the operation did not happen), and
+//!   `:info` for an outcome that the client never learned. Unknown outcomes complete at the end of
+//!   the history, because they may take effect at any time until then.
+//! * `:process` is a number. A client gets a new number after an unknown outcome and wherever its
+//!   operations overlap, so that each process is sequential. Faults and phases belong to the
+//!   process `:nemesis`.
+//! * `:value` is the argument in an invocation and the observed result in a completion. Appends and
+//!   list reads are transactions in Elle's form, so that Elle's list-append checker can read the
+//!   file unchanged: `:f :txn, :value [[:append "1/a" 5] [:r "1/b" [1 2]]]`.
+//! * The other fields of an operation are stored under extra keys (such as [`EXTRA_KEYS`]), so that
+//!   [`read`] can restore the same history.
 
 use crate::{NEVER, Op, Operation};
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
-/// Keys that Jepsen does not know: the line's number, the client's name, and the operation as it
-/// stands in JSON lines.
+/// EDN keys that Saltern adds to Jepsen's: the operation's line number in the JSON history, the
+/// client's name, the operation in its JSON form, the revision and the start time.
 pub const OWN: [&str; 5] = ["line", "client", "deed", "ver", "begun"];
 
-/// Why a text is no history.
+/// An error in converting a history to or from EDN.
 #[derive(Debug, thiserror::Error)]
 pub enum EdnError {
-    /// A character that cannot stand there.
+    /// The text is not valid EDN, or uses syntax that this parser does not support.
     #[error("byte {at} of the EDN text: {expected}; is it a history that saltern-jepsen wrote?")]
     Syntax {
-        /// Where.
+        /// The byte offset of the error.
         at: usize,
-        /// What should have stood there.
+        /// A description of the input that the parser expected.
         expected: &'static str,
     },
-    /// A completion that is no operation of ours.
+    /// A completion entry does not contain a valid Saltern operation.
     #[error(
         "completion {index} has no operation of Saltern in it ({cause}); \
          is it a history that saltern-jepsen wrote?"
     )]
     Foreign {
-        /// Its index.
+        /// The position of the entry in the EDN history, counted from 0.
         index: usize,
-        /// What is missing.
+        /// A description of the missing or invalid field.
         cause: String,
     },
-    /// An operation that cannot be written.
+    /// An operation could not be serialized.
     #[error("an operation cannot be written: {0}")]
     Op(#[from] serde_json::Error),
 }
 
-/// One begin or end, in the order of time. Begins come before ends of the same moment.
+/// The invocation or the completion of an operation. Each becomes one line of EDN.
 struct Moment<'a> {
     at_ns: u64,
+    /// Whether the event is the completion rather than the invocation.
     end: bool,
+    /// The index of the operation in the history.
     line: usize,
     operation: &'a Operation,
 }
 
-/// Writes a history.
+/// Formats a history as Jepsen's EDN.
+///
+/// Fails with `Op` if an operation cannot be serialized.
 pub fn write(operations: &[Operation]) -> Result<String, EdnError> {
     let newest = operations
         .iter()
@@ -70,21 +74,26 @@ pub fn write(operations: &[Operation]) -> Result<String, EdnError> {
         .max();
 
     let last_ns = newest.unwrap_or_default();
-    let mut moments = Vec::with_capacity(2 * operations.len());
+
+    // Split each operation into an invocation and a completion. An operation without a response
+    // completes at the end of the history.
+    let mut events = Vec::with_capacity(2 * operations.len());
     for (line, operation) in operations.iter().enumerate() {
         let at_ns = operation.begun_ns;
-        moments.push(Moment { at_ns, end: false, line, operation });
+        events.push(Moment { at_ns, end: false, line, operation });
         let at_ns = operation.ended().map_or(last_ns, |end| end.max(at_ns));
-        moments.push(Moment { at_ns, end: true, line, operation });
+        events.push(Moment { at_ns, end: true, line, operation });
     }
 
-    moments.sort_by_key(|moment| {
-        (moment.operation.is_unknown() && moment.end, moment.at_ns, moment.end, moment.line)
+    // Sort by time, with unknown outcomes last. At equal times, invocations come first.
+    events.sort_by_key(|event| {
+        (event.operation.is_unknown() && event.end, event.at_ns, event.end, event.line)
     });
+
     let mut text = String::new();
     let mut processes = Processes::default();
-    for (index, moment) in moments.iter().enumerate() {
-        let map = entry(index, moment, processes.number(moment))?;
+    for (index, event) in events.iter().enumerate() {
+        let map = entry(index, event, processes.number(event))?;
         write_value(&Value::Object(map), &mut text);
         text.push('\n');
     }
@@ -92,32 +101,35 @@ pub fn write(operations: &[Operation]) -> Result<String, EdnError> {
     Ok(text)
 }
 
-/// Numbers for clients: each number does one thing at a time.
+/// An allocator of Jepsen process numbers. Each number has at most one operation in flight.
 #[derive(Default)]
 struct Processes<'a> {
+    /// The lowest number that has never been used.
     next: u64,
-    /// Numbers of a client that are free.
+    /// The numbers that each client has used before and may use again.
     free: BTreeMap<&'a str, Vec<u64>>,
-    /// The number of each operation that has begun.
+    /// The number of each operation in flight, by the operation's index in the history.
     taken: BTreeMap<usize, u64>,
 }
 
 impl<'a> Processes<'a> {
-    fn number(&mut self, moment: &Moment<'a>) -> u64 {
-        let client = moment.operation.process.as_str();
-        if !moment.end {
+    /// Returns the process number for an event. An invocation takes a number, and its completion
+    /// releases that number.
+    fn number(&mut self, event: &Moment<'a>) -> u64 {
+        let client = event.operation.process.as_str();
+        if !event.end {
             let number = self.free.entry(client).or_default().pop().unwrap_or_else(|| {
                 self.next += 1;
                 self.next - 1
             });
-            self.taken.insert(moment.line, number);
+            self.taken.insert(event.line, number);
             return number;
         }
 
-        let number = self.taken.remove(&moment.line).unwrap_or_default();
+        let number = self.taken.remove(&event.line).unwrap_or_default();
 
-        // Who never heard the end may still be at it.
-        if !moment.operation.is_unknown() {
+        // An operation with an unknown outcome may still be running, so its number is never reused.
+        if !event.operation.is_unknown() {
             self.free.entry(client).or_default().push(number);
         }
 
@@ -125,21 +137,25 @@ impl<'a> Processes<'a> {
     }
 }
 
-fn entry(index: usize, moment: &Moment<'_>, process: u64) -> Result<Map<String, Value>, EdnError> {
-    let Moment { at_ns, end, line, operation } = moment;
-    let nemesis = operation.process == "nemesis";
-    let kind = match (nemesis, end, operation.ok, operation.is_unknown()) {
+/// Builds the EDN map for one invocation or completion. `index` is the event's position in the EDN
+/// history, and `process` is its Jepsen process number.
+fn entry(index: usize, event: &Moment<'_>, process: u64) -> Result<Map<String, Value>, EdnError> {
+    let Moment { at_ns, end, line, operation } = event;
+    let is_nemesis = operation.process == "nemesis";
+    let kind = match (is_nemesis, end, operation.ok, operation.is_unknown()) {
         (true, ..) | (_, true, false, true) => ":info",
         (_, false, ..) => ":invoke",
         (_, true, true, _) => ":ok",
         (_, true, false, false) => ":fail",
     };
 
-    let process = if nemesis { json!(":nemesis") } else { json!(process) };
+    let process = if is_nemesis { json!(":nemesis") } else { json!(process) };
     let mut op = serde_json::to_value(&operation.op)?;
     let name = op.get("f").and_then(Value::as_str).unwrap_or_default().to_owned();
     let (f, value) = shown(&operation.op, &op, *end);
     let f = f.map_or(format!(":{}", name.replace('_', "-")), str::to_owned);
+
+    // Fill in the keys that Jepsen's tools read, and the client's name.
     let mut map = Map::new();
     map.insert("index".into(), json!(index));
     map.insert("type".into(), json!(kind));
@@ -153,6 +169,7 @@ fn entry(index: usize, moment: &Moment<'_>, process: u64) -> Result<Map<String, 
     map.insert("time".into(), json!(at_ns));
     map.insert("client".into(), json!(operation.process));
 
+    // A completion also carries the whole operation, so that `read` can restore it.
     if *end {
         map.insert("line".into(), json!(line));
         map.insert("ver".into(), json!(operation.revision));
@@ -165,51 +182,58 @@ fn entry(index: usize, moment: &Moment<'_>, process: u64) -> Result<Map<String, 
     Ok(map)
 }
 
-/// A function's name, if Jepsen has one for it, and the value that it looks for.
-fn shown(op: &Op, json: &Value, end: bool) -> (Option<&'static str>, Value) {
-    let list = |round: &u64, list: &String| json!(format!("{round}/{list}"));
+/// Returns the `:f` and `:value` of an EDN entry for `op`, whose JSON form is `json`.
+///
+/// The `:f` is `:txn` for list operations, and `None` for operations that keep their own name. The
+/// value includes the observed result only in a completion.
+fn shown(op: &Op, json: &Value, is_completion: bool) -> (Option<&'static str>, Value) {
+    let list_key = |round: &u64, list_key: &String| json!(format!("{round}/{list_key}"));
     if let Op::Append { round, element, lists, .. } = op {
-        let steps = lists.iter().map(|name| json!([":append", list(round, name), element]));
+        let steps = lists.iter().map(|name| json!([":append", list_key(round, name), element]));
         return (Some(":txn"), steps.collect());
     }
 
     if let Op::ReadLists { round, lists } | Op::FinalLists { round, lists } = op {
-        let steps = lists.iter().map(|(name, found)| {
-            let found = if end { json!(found) } else { Value::Null };
-            json!([":r", list(round, name), found])
+        let steps = lists.iter().map(|(name, elements)| {
+            let elements = if is_completion { json!(elements) } else { Value::Null };
+            json!([":r", list_key(round, name), elements])
         });
         return (Some(":txn"), steps.collect());
     }
 
-    let observed = json.get("r").filter(|_| end);
+    let observed = if is_completion { json.get("r") } else { None };
     (None, observed.or_else(|| json.get("v")).cloned().unwrap_or_default())
 }
 
-/// A text that begins with a colon is a keyword; this form writes no other ones.
+/// Appends `value` to `text` as EDN. A string is written as a keyword if it consists of a colon and
+/// a lowercase name.
 fn write_value(value: &Value, text: &mut String) {
     match value {
         Value::Null => text.push_str("nil"),
         Value::String(name) if is_keyword(name) => text.push_str(name),
-        Value::Bool(_) | Value::Number(_) | Value::String(_) => drop(write!(text, "{value}")),
+        Value::Bool(_) | Value::Number(_) | Value::String(_) => {
+            let _ = write!(text, "{value}");
+        }
         Value::Array(values) => {
             text.push('[');
-            for (place, value) in values.iter().enumerate() {
-                text.push_str(if place > 0 { " " } else { "" });
+            for (index, value) in values.iter().enumerate() {
+                text.push_str(if index > 0 { " " } else { "" });
                 write_value(value, text);
             }
             text.push(']');
         }
         Value::Object(map) => {
             text.push('{');
-            for (place, (key, value)) in map.iter().enumerate() {
-                text.push_str(if place > 0 { ", " } else { "" });
-                match key.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit())
-                    && !key.is_empty()
-                {
-                    true if !key.starts_with(|c: char| c.is_ascii_digit()) => {
-                        drop(write!(text, ":{key}"))
-                    }
-                    _ => drop(write!(text, "{}", Value::String(key.clone()))),
+            for (index, (key, value)) in map.iter().enumerate() {
+                text.push_str(if index > 0 { ", " } else { "" });
+
+                // A simple key becomes a keyword. Any other key is written as a quoted string.
+                let is_simple = key.starts_with(|c: char| c.is_ascii_lowercase())
+                    && key.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit());
+                if is_simple {
+                    let _ = write!(text, ":{key}");
+                } else {
+                    let _ = write!(text, "{}", Value::String(key.clone()));
                 }
 
                 text.push(' ');
@@ -221,6 +245,7 @@ fn write_value(value: &Value, text: &mut String) {
     }
 }
 
+/// Returns whether `name` is a colon followed by lowercase letters and dashes.
 fn is_keyword(name: &str) -> bool {
     let known = [":invoke", ":ok", ":fail", ":info", ":nemesis", ":append", ":r"];
     known.contains(&name)
@@ -229,13 +254,19 @@ fn is_keyword(name: &str) -> bool {
         })
 }
 
-/// Reads a history that [`write()`] wrote.
+/// Parses an EDN history that [`write()`] produced, and returns the operations in their original
+/// order.
+///
+/// Fails with `Syntax` if the text is malformed, and with `Foreign` if a completion holds no valid
+/// operation.
 pub fn read(text: &str) -> Result<Vec<Operation>, EdnError> {
     let mut parser = Parser { bytes: text.as_bytes(), at: 0 };
     let mut operations: BTreeMap<u64, Operation> = BTreeMap::new();
     let mut index = 0;
     while parser.skip_space() {
         let entry = parser.value()?;
+
+        // Only completions have a `:deed`. They hold the whole operation.
         if entry.get("deed").is_some() {
             let foreign = |cause: String| EdnError::Foreign { index, cause };
             let line = entry
@@ -250,9 +281,11 @@ pub fn read(text: &str) -> Result<Vec<Operation>, EdnError> {
     Ok(operations.into_values().collect())
 }
 
+/// Rebuilds an operation from the EDN map of its completion. The error names the missing or invalid
+/// field.
 fn operation(entry: &Value) -> Result<Operation, String> {
     let field = |name: &str| entry.get(name).ok_or_else(|| format!("no :{name}"));
-    let unheard = field("unheard")?.as_bool().unwrap_or_default();
+    let no_response = field("unheard")?.as_bool().unwrap_or_default();
     let mut line = Map::new();
     if let Value::Object(op) = field("deed")? {
         line.extend(op.clone());
@@ -262,21 +295,23 @@ fn operation(entry: &Value) -> Result<Operation, String> {
     line.insert("ok".into(), field("done")?.clone());
     line.insert("ver".into(), field("ver")?.clone());
     line.insert("t0".into(), field("begun")?.clone());
-    line.insert("t1".into(), if unheard { json!(NEVER) } else { field("time")?.clone() });
+    line.insert("t1".into(), if no_response { json!(NEVER) } else { field("time")?.clone() });
     serde_json::from_value(Value::Object(line)).map_err(|error| error.to_string())
 }
 
-/// As much of EDN as [`write()`] writes.
+/// A parser for the subset of EDN that [`write()`] produces.
 struct Parser<'a> {
     bytes: &'a [u8],
+    /// The offset of the next byte to parse.
     at: usize,
 }
 
-/// Values within values: deeper than any operation, and far from the end of the stack.
+/// The maximum nesting depth of EDN values. It exceeds the depth of any operation and is far too
+/// small to overflow the stack.
 const DEPTH_MAX: usize = 32;
 
 impl Parser<'_> {
-    /// Whether something is left after spaces and commas.
+    /// Skips whitespace and commas. Returns whether any input is left.
     fn skip_space(&mut self) -> bool {
         while self
             .bytes
@@ -288,6 +323,7 @@ impl Parser<'_> {
         self.at < self.bytes.len()
     }
 
+    /// Returns a syntax error at the current offset.
     fn wrong<T>(&self, expected: &'static str) -> Result<T, EdnError> {
         Err(EdnError::Syntax { at: self.at, expected })
     }
@@ -296,6 +332,7 @@ impl Parser<'_> {
         self.value_within(DEPTH_MAX)
     }
 
+    /// Parses the next value, which may be nested at most `depth` levels deep.
     fn value_within(&mut self, depth: usize) -> Result<Value, EdnError> {
         let Some(depth) = depth.checked_sub(1) else { return self.wrong("values end sooner") };
         if !self.skip_space() {
@@ -344,7 +381,7 @@ impl Parser<'_> {
         self.wrong("the map ends")
     }
 
-    /// A text is written as JSON writes it.
+    /// Parses a quoted string, which uses JSON's escapes.
     fn text(&mut self) -> Result<Value, EdnError> {
         let mut end = self.at + 1;
         while end < self.bytes.len() && self.bytes[end] != b'"' {
@@ -361,11 +398,11 @@ impl Parser<'_> {
         }
     }
 
-    /// A number, a keyword, `nil`, `true` or `false`.
+    /// Parses a number, a keyword, `nil`, `true` or `false`.
     fn word(&mut self) -> Result<Value, EdnError> {
         let rest = &self.bytes[self.at..];
-        let ends = |byte: &u8| byte.is_ascii_whitespace() || b",[]{}\"".contains(byte);
-        let length = rest.iter().position(ends).unwrap_or(rest.len());
+        let is_delimiter = |byte: &u8| byte.is_ascii_whitespace() || b",[]{}\"".contains(byte);
+        let length = rest.iter().position(is_delimiter).unwrap_or(rest.len());
         let word = std::str::from_utf8(&rest[..length]).unwrap_or_default();
         let value = match word {
             "nil" => Some(Value::Null),

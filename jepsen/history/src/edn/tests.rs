@@ -1,4 +1,5 @@
-//! EDN: every kind of operation comes back from it, and a checker that knows Jepsen only reads it.
+//! Tests that every kind of operation survives a round trip through EDN, and that a third-party
+//! Jepsen checker can read the output.
 
 use super::{read, write};
 use crate::overlap::Execution;
@@ -17,10 +18,12 @@ fn operation(process: &str, op: Op, begun_ns: u64, ended_ns: i64) -> Operation {
     }
 }
 
-fn some(of: &[&str]) -> BTreeSet<String> {
-    of.iter().map(|name| (*name).to_owned()).collect()
+fn some(names: &[&str]) -> BTreeSet<String> {
+    names.iter().map(|name| (*name).to_owned()).collect()
 }
 
+/// Returns a history with a sample of nearly every kind of operation, including strings that need
+/// escaping.
 fn all() -> Vec<Operation> {
     let seen = JobSeen {
         token: "t\"1\\".into(),
@@ -78,7 +81,7 @@ fn all() -> Vec<Operation> {
         let process =
             if matches!(op, Op::Strike { .. } | Op::Phase { .. }) { "nemesis" } else { "someone" };
 
-        // One is refused, one is never heard of, and all overlap their neighbours.
+        // Operation 1 is refused, operation 8 gets no response, and each overlaps its neighbours.
         let mut operation =
             operation(process, op, at, if number == 8 { NEVER } else { at as i64 + 15 });
         operation.ok &= number != 1;
@@ -99,7 +102,7 @@ fn every_kind_of_operation_comes_back() {
 fn a_process_does_one_thing_at_a_time_and_none_after_an_unknown_outcome() {
     let text = write(&all()).expect("written");
     let mut busy: BTreeSet<&str> = BTreeSet::new();
-    let mut ended: BTreeSet<&str> = BTreeSet::new();
+    let mut retired: BTreeSet<&str> = BTreeSet::new();
     for line in text.lines().filter(|line| !line.contains(":process :nemesis")) {
         let process = line
             .split(":process ")
@@ -108,18 +111,21 @@ fn a_process_does_one_thing_at_a_time_and_none_after_an_unknown_outcome() {
             .expect("a process");
 
         if line.contains(":type :invoke") {
-            assert!(!ended.contains(process), "{process} goes on after an unknown outcome");
+            assert!(!retired.contains(process), "{process} goes on after an unknown outcome");
             assert!(busy.insert(process), "{process} does two things at a time");
         } else {
             assert!(busy.remove(process), "{process} ends what it did not begin");
-            ended.extend(line.contains(":type :info").then_some(process));
+            if line.contains(":type :info") {
+                retired.insert(process);
+            }
         }
     }
 
     let counts =
         [":type :invoke", ":type :fail", ":type :info"].map(|kind| text.matches(kind).count());
 
-    // Two operations of the nemesis have an :info at either end.
+    // Both nemesis operations are `:info` at invocation and at completion. The fifth `:info` is the
+    // unknown outcome.
     assert_eq!(counts, [23, 1, 5]);
 }
 
@@ -133,12 +139,13 @@ fn a_checker_that_knows_jepsen_only_judges_the_lists() {
         operation("lists", op, at, at as i64 + 5)
     };
     let mut history = vec![append(1, 10), append(2, 20)];
-    let judged = |history: &[Operation]| {
+    let check_with_adya = |history: &[Operation]| {
         let text = write(history).expect("written");
         let parsed = History::from_edn(&text).expect("EDN as Jepsen writes it");
         adya::check(&parsed, Workload::ListAppend, &Opts::default())
     };
 
+    // A read that sees both appends in both lists is valid.
     history.push(operation(
         "reads",
         Op::ReadLists { round: 1, lists: lists(&[1, 2], &[1, 2]) },
@@ -146,7 +153,9 @@ fn a_checker_that_knows_jepsen_only_judges_the_lists() {
         35,
     ));
 
-    assert_eq!(judged(&history).valid, Valid::True);
+    assert_eq!(check_with_adya(&history).valid, Valid::True);
+
+    // A later read in which list b has lost an element is not.
     history.push(operation(
         "reads",
         Op::ReadLists { round: 1, lists: lists(&[1, 2], &[1]) },
@@ -154,13 +163,13 @@ fn a_checker_that_knows_jepsen_only_judges_the_lists() {
         45,
     ));
 
-    assert_eq!(judged(&history).valid, Valid::False);
+    assert_eq!(check_with_adya(&history).valid, Valid::False);
 }
 
 #[test]
 fn what_is_no_history_is_refused_with_the_place() {
     for text in ["{", "{:a", "[1 2", "\"", "{1 2}", "}", "nul", "{:deed {}}", &"[".repeat(100)] {
-        let refused = read(text).expect_err(text).to_string();
-        assert!(refused.contains("saltern-jepsen"), "{refused}");
+        let message = read(text).expect_err(text).to_string();
+        assert!(message.contains("saltern-jepsen"), "{message}");
     }
 }

@@ -1,51 +1,53 @@
-//! Judges a history. Pure: a saved history can be judged again.
+//! Checks the history of a finished run. The checks are pure functions, so a saved history can be
+//! checked again.
 //!
-//! | promise | what is looked for |
-//! |---|---|
-//! | P1 | a key whose acceptance was acknowledged is accepted on every master, one whose rejection was is rejected |
-//! | P2 | an acknowledged job is on every master, under one jid a request; a refused one is on none |
-//! | P3 | no minion starts a jid twice, and none that no master knows |
-//! | P4, P5 | every targeted minion ends in exactly one state; a finished return was started; nothing contradicts it |
-//! | P8 | revisions rise with real time: what was acknowledged before something else began stands before it in the log |
-//! | P17 | no batched job runs on more minions at one time than its size allows |
-//! | | at the end every master holds the same rows |
+//! - P1: a key whose acceptance or rejection was acknowledged has that status on every master.
+//! - P2: an acknowledged job is on every master, with one jid per request. A refused job is on
+//!   none.
+//! - P3: no minion starts a job twice, or starts one that no master has.
+//! - P4, P5: every targeted minion ends in exactly one state. A job that returned was started, and
+//!   no other return contradicts it.
+//! - P8: log order follows real time. A write that was acknowledged before another one began
+//!   precedes it in the log.
+//! - P17: no batched job runs on more minions at once than its batch size allows.
+//! - At the end, every master has the same rows.
 //!
-//! What has to hold at any moment, and not only at the end, is looked at by [`crate::watch`].
+//! The invariants that must hold at every moment are checked by [`crate::watch`].
 //!
-//! A run that showed nothing is not a run that went well: [`check`] also complains when no fault
-//! was made, when no master ever led, or when fewer than 30 % of the submissions were acknowledged.
+//! A run that tested nothing does not pass. [`check`] also reports a violation if no fault was
+//! injected, if no master ever led, or if fewer than 30 % of the submissions were acknowledged.
 
 use crate::history::{JobSeen, NEVER, Op, Operation};
 use saltern_history::overlap::{self, Execution, Overlap};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-/// Part of the submissions, in percent, that must have been acknowledged for the run to say
-/// anything.
+/// The percentage of job submissions that must be acknowledged for a run to count as a real test.
 const ACKNOWLEDGED_PERCENT_MIN: usize = 30;
 
-/// What a history broke. Every variant names where to look.
+/// A broken promise that a simulation found. Each variant names the masters, minions or jobs
+/// involved.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Violation {
     /// An acknowledged write is missing on a master.
     Lost {
-        /// What was acknowledged.
+        /// A description of the acknowledged write.
         what: String,
-        /// Where it is missing.
+        /// The master that lacks the write.
         master: String,
     },
-    /// One request opened, or was answered with, more than one job.
+    /// One request resulted in more than one job id.
     RequestTwice {
-        /// The request.
+        /// The request id.
         request: String,
-        /// The jobs.
+        /// The ids of the jobs.
         jids: BTreeSet<String>,
     },
-    /// A request that was refused for good has a job.
+    /// A request was definitely refused, but its job exists.
     RefusedRan {
-        /// The request.
+        /// The request id.
         request: String,
-        /// Its job.
+        /// The id of the job that should not exist.
         jid: String,
     },
     /// A minion started a job more than once.
@@ -66,25 +68,25 @@ pub enum Violation {
     Overlap(Overlap),
     /// Two masters disagree.
     Differs {
-        /// About what.
+        /// A description of the data that differs.
         what: String,
-        /// The masters, and what each of them holds.
+        /// The masters, each with its version of the data.
         masters: String,
     },
-    /// A targeted minion has no outcome, or one that does not fit what happened.
+    /// A targeted minion has no outcome, or one that is inconsistent with the history.
     Outcome {
         /// The job.
         jid: String,
         /// The minion.
         minion: String,
-        /// What is wrong.
+        /// A description of the inconsistency.
         cause: String,
     },
-    /// An operation that began after another one was acknowledged stands before it in the log.
+    /// A write began after another one was acknowledged, but does not follow it in the log.
     OutOfOrder {
-        /// The earlier one and its revision.
+        /// The write that was acknowledged first, with its log index.
         earlier: String,
-        /// The later one and its revision.
+        /// The write that began later, with its log index.
         later: String,
     },
     /// A minion started a job before any master had applied it.
@@ -94,31 +96,31 @@ pub enum Violation {
         /// The job.
         jid: String,
     },
-    /// A master came to lead without something that another one had applied.
+    /// A master became leader although its log lacks an entry that some master had applied.
     Incomplete {
         /// The master.
         master: String,
-        /// Its term.
+        /// The term in which the master leads.
         term: u64,
-        /// The end of its log.
+        /// The last index in the leader's log.
         last: u64,
-        /// What was applied elsewhere.
+        /// The highest index that any master had applied.
         applied: u64,
     },
-    /// Two masters applied different entries at one place of the log.
+    /// Two masters applied different entries at the same log index.
     Diverged {
-        /// The place.
+        /// The log index.
         index: u64,
         /// The masters.
         masters: BTreeSet<String>,
     },
-    /// A master let a minion attach that it must not.
+    /// A master admitted a minion that it should have refused.
     Attached {
         /// The minion.
         minion: String,
         /// The master.
         master: String,
-        /// Why it must not.
+        /// The reason why the minion should have been refused.
         cause: String,
     },
     /// A master holds an older mine value than one that was committed.
@@ -127,28 +129,29 @@ pub enum Violation {
         minion: String,
         /// The master.
         master: String,
-        /// What it holds.
+        /// The value that the master holds.
         holds: u64,
-        /// What was committed.
+        /// The newer value that was committed.
         committed: u64,
     },
-    /// A voter holds a truth of a feature level that its version does not know.
+    /// A voter is at a feature level that its version does not support.
     Outgrown {
         /// The master.
         master: String,
-        /// What its version knows.
+        /// The highest level that the master's version supports.
         knows: u32,
-        /// Where the cluster stands.
+        /// The cluster's feature level.
         stands: u32,
     },
-    /// The disks of fewer masters than sign together make up the CA's key.
+    /// The CA's key could be reconstructed from the disks of fewer masters than the signing
+    /// threshold.
     KeyStolen {
-        /// Whose disks.
+        /// The masters whose disks were used.
         masters: BTreeSet<String>,
     },
-    /// A revision of files is not what was promised.
+    /// A revision of files breaks promise P12, as the text describes.
     Files(String),
-    /// The run does not show anything.
+    /// The run did too little to prove anything, for the reason that the text gives.
     Empty(String),
 }
 
@@ -211,35 +214,41 @@ impl fmt::Display for Violation {
     }
 }
 
-/// What a history says, sorted by what it is about.
+/// The contents of a history, indexed for the checks.
 #[derive(Default)]
 struct Facts<'a> {
+    /// Each job submission with its request id, its targets, and the job id from the reply.
     submits: Vec<(&'a Operation, &'a String, &'a BTreeSet<String>, Option<&'a String>)>,
     accepted: BTreeSet<&'a String>,
     rejected: BTreeSet<&'a String>,
-    /// Every master there is.
+    /// The names of all masters.
     masters: BTreeSet<String>,
+    /// The number of starts, by minion and jid.
     starts: BTreeMap<(&'a String, &'a String), usize>,
-    /// By jid. An execution without an end in the history never ends.
+    /// The executions of each job, by jid. An execution whose end is not in the history counts as
+    /// running forever.
     executions: BTreeMap<&'a String, Vec<Execution>>,
-    /// Jid, then master.
+    /// The final state of each job, by jid and then by master.
     jobs: BTreeMap<&'a String, BTreeMap<&'a String, &'a JobSeen>>,
+    /// The final key statuses, by master and then by minion.
     keys: BTreeMap<&'a String, &'a BTreeMap<String, String>>,
+    /// The final digest of all rows, by master.
     digests: BTreeMap<&'a String, &'a String>,
     faults: usize,
-    /// Machines on whose disks a bit flipped.
+    /// The machines on whose disks a bit was flipped.
     rotten: BTreeSet<&'a str>,
     leaders: BTreeSet<&'a String>,
 }
 
 impl<'a> Facts<'a> {
+    /// Indexes `history` in one pass.
     fn of(history: &'a [Operation]) -> Self {
         let mut facts = Self::default();
         for operation in history {
             let process = &operation.process;
             match &operation.op {
                 Op::Accept { minion } if operation.ok => drop(facts.accepted.insert(minion)),
-                // A key is rejected once and for all here, some of them after they were accepted.
+                // In the simulation a rejection is final, but it may follow an acceptance.
                 Op::Reject { minion } if operation.ok => {
                     facts.accepted.remove(minion);
                     facts.rejected.insert(minion);
@@ -277,7 +286,7 @@ impl<'a> Facts<'a> {
                 }
                 Op::Lead { master } => drop(facts.leaders.insert(master)),
                 Op::ReadJob { jid, job } => {
-                    drop(facts.jobs.entry(jid).or_default().insert(process, job))
+                    facts.jobs.entry(jid).or_default().insert(process, job);
                 }
                 Op::ReadKeys { keys } => drop(facts.keys.insert(process, keys)),
                 Op::ReadDigest { digest } => drop(facts.digests.insert(process, digest)),
@@ -288,47 +297,52 @@ impl<'a> Facts<'a> {
     }
 }
 
-/// Everything that a history broke, in a fixed order; empty if it kept every promise and showed
-/// something.
+/// Checks a finished history and returns all violations, sorted. The result is empty if the run
+/// kept every promise and did enough to count as a test.
 pub fn check(history: &[Operation]) -> Vec<Violation> {
     let facts = Facts::of(history);
-    let mut found = BTreeSet::new();
-    check_worth(&facts, &mut found);
-    check_submits(&facts, &mut found);
-    check_order(history, &mut found);
-    check_starts(&facts, &mut found);
-    check_batches(&facts, &mut found);
-    check_outcomes(&facts, &mut found);
-    check_keys(&facts, &mut found);
-    check_agreement(&facts, &mut found);
-    found.into_iter().collect()
+    let mut violations = BTreeSet::new();
+    check_worth(&facts, &mut violations);
+    check_submits(&facts, &mut violations);
+    check_order(history, &mut violations);
+    check_starts(&facts, &mut violations);
+    check_batches(&facts, &mut violations);
+    check_outcomes(&facts, &mut violations);
+    check_keys(&facts, &mut violations);
+    check_agreement(&facts, &mut violations);
+    violations.into_iter().collect()
 }
 
-fn check_worth(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
+/// Checks that the run did enough to prove something: it had acknowledged submissions, a fault and
+/// a leader, and every master was read at the end.
+fn check_worth(facts: &Facts<'_>, violations: &mut BTreeSet<Violation>) {
     let acknowledged = facts.submits.iter().filter(|(operation, ..)| operation.ok).count();
     if acknowledged * 100 < facts.submits.len() * ACKNOWLEDGED_PERCENT_MIN || acknowledged == 0 {
         let cause =
             format!("{acknowledged} of {} submissions were acknowledged", facts.submits.len());
-        found.insert(Violation::Empty(cause));
+        violations.insert(Violation::Empty(cause));
     }
     if facts.faults == 0 {
-        found.insert(Violation::Empty("no fault was made".into()));
+        violations.insert(Violation::Empty("no fault was made".into()));
     }
     if facts.leaders.is_empty() {
-        found.insert(Violation::Empty("no master ever led".into()));
+        violations.insert(Violation::Empty("no master ever led".into()));
     }
 
     for (what, read) in [("keys", facts.keys.len()), ("digest", facts.digests.len())] {
         let masters = facts.masters.len();
         if read != masters || masters == 0 {
-            found.insert(Violation::Empty(format!(
+            violations.insert(Violation::Empty(format!(
                 "the {what} of {read} of {masters} masters were read"
             )));
         }
     }
 }
 
-fn check_submits(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
+/// Checks that every acknowledged job is on every master with the right targets, that no refused
+/// job exists, and that no request created two jobs.
+fn check_submits(facts: &Facts<'_>, violations: &mut BTreeSet<Violation>) {
+    // Collect the jobs that the masters have for each request.
     let mut by_request: BTreeMap<&String, BTreeSet<String>> = BTreeMap::new();
     for (jid, masters) in &facts.jobs {
         for job in masters.values() {
@@ -338,20 +352,23 @@ fn check_submits(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
 
     for (operation, request, minions, jid) in &facts.submits {
         let mut jids = by_request.get(request).cloned().unwrap_or_default();
-        if let (false, true, Some(jid)) = (operation.ok, operation.ended_ns != NEVER, jids.first())
-        {
-            found.insert(Violation::RefusedRan { request: (*request).clone(), jid: jid.clone() });
+
+        // A failure with an end time is definite. Without one, the outcome is unknown.
+        let was_refused = !operation.ok && operation.ended_ns != NEVER;
+        if was_refused && let Some(jid) = jids.first() {
+            violations
+                .insert(Violation::RefusedRan { request: (*request).clone(), jid: jid.clone() });
         }
 
         if operation.ok {
             jids.extend(jid.cloned());
             for master in &facts.masters {
-                let held = jid.and_then(|jid| facts.jobs.get(jid));
+                let stored = jid.and_then(|jid| facts.jobs.get(jid));
                 let master = master.clone();
-                let held = held.and_then(|masters| masters.get(&master));
-                match held {
+                let stored = stored.and_then(|masters| masters.get(&master));
+                match stored {
                     None => {
-                        found.insert(Violation::Lost {
+                        violations.insert(Violation::Lost {
                             what: format!("the job {jid:?} of {request}"),
                             master,
                         });
@@ -361,7 +378,7 @@ fn check_submits(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
                             "the targets {minions:?} of {jid:?}, which has {:?},",
                             job.expected
                         );
-                        found.insert(Violation::Lost { what, master });
+                        violations.insert(Violation::Lost { what, master });
                     }
                     Some(_) => {}
                 }
@@ -369,27 +386,29 @@ fn check_submits(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
         }
 
         if jids.len() > 1 {
-            found.insert(Violation::RequestTwice { request: (*request).clone(), jids });
+            violations.insert(Violation::RequestTwice { request: (*request).clone(), jids });
         }
     }
 }
 
-/// Of two acknowledged writes, the one that began after the other had ended has the higher
-/// revision.
-fn check_order(history: &[Operation], found: &mut BTreeSet<Violation>) {
-    let write = |operation: &&Operation| {
+/// Checks that log order follows real time. If one acknowledged write began after another had
+/// ended, it must have the higher log index.
+fn check_order(history: &[Operation], violations: &mut BTreeSet<Violation>) {
+    let is_acknowledged_write = |operation: &&Operation| {
         operation.ok
             && operation.revision > 0
             && matches!(operation.op, Op::Submit { .. } | Op::Accept { .. })
     };
-    let mut by_begin: Vec<&Operation> = history.iter().filter(write).collect();
+    let mut by_begin: Vec<&Operation> = history.iter().filter(is_acknowledged_write).collect();
     let mut by_end = by_begin.clone();
     by_begin.sort_by_key(|operation| operation.begun_ns);
     by_end.sort_by_key(|operation| operation.ended_ns);
 
-    let name =
+    let describe =
         |operation: &Operation| format!("{:?} at revision {}", operation.op, operation.revision);
-    let mut ended: _ = by_end.into_iter().peekable();
+    // Visit the writes in order of their start. `newest` is the write with the highest log index
+    // among those that ended before the current one began.
+    let mut ended = by_end.into_iter().peekable();
     let mut newest: Option<&Operation> = None;
     for later in by_begin {
         while let Some(earlier) = ended.next_if(|earlier| {
@@ -401,111 +420,122 @@ fn check_order(history: &[Operation], found: &mut BTreeSet<Violation>) {
         }
 
         if let Some(earlier) = newest.filter(|earlier| earlier.revision >= later.revision) {
-            found.insert(Violation::OutOfOrder { earlier: name(earlier), later: name(later) });
+            violations.insert(Violation::OutOfOrder {
+                earlier: describe(earlier),
+                later: describe(later),
+            });
         }
     }
 }
 
-fn check_starts(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
+/// Checks that no minion started a job twice, or started a job that no master has.
+fn check_starts(facts: &Facts<'_>, violations: &mut BTreeSet<Violation>) {
     for ((minion, jid), times) in &facts.starts {
         let minion = (*minion).clone();
         let jid = (*jid).clone();
         if *times > 1 {
-            found.insert(Violation::StartedTwice { minion: minion.clone(), jid: jid.clone() });
+            violations.insert(Violation::StartedTwice { minion: minion.clone(), jid: jid.clone() });
         }
         if !facts.jobs.contains_key(&jid) {
-            found.insert(Violation::StartedUnknown { minion, jid });
+            violations.insert(Violation::StartedUnknown { minion, jid });
         }
     }
 }
 
-fn check_batches(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
+/// Checks that no batched job ran on more minions at once than its batch size allows.
+fn check_batches(facts: &Facts<'_>, violations: &mut BTreeSet<Violation>) {
     for (jid, executions) in &facts.executions {
         let size =
             facts.jobs.get(jid).and_then(|masters| masters.values().find_map(|job| job.batch_size));
         if let Some(size) = size
             && let Err(overlap) = overlap::check(jid, size, executions)
         {
-            found.insert(Violation::Overlap(overlap));
+            violations.insert(Violation::Overlap(overlap));
         }
     }
 }
 
-fn check_outcomes(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
+/// Checks, on every master, that each job is done and that each targeted minion ended in a state
+/// consistent with its starts and returns. Minions with corrupted disks are allowed some
+/// exceptions.
+fn check_outcomes(facts: &Facts<'_>, violations: &mut BTreeSet<Violation>) {
     for (jid, masters) in &facts.jobs {
         for job in masters.values() {
-            let mut wrong = |minion: &String, cause: String| {
-                found.insert(Violation::Outcome {
+            let mut report = |minion: &String, cause: String| {
+                violations.insert(Violation::Outcome {
                     jid: (*jid).clone(),
                     minion: minion.clone(),
                     cause,
                 });
             };
 
-            let waits = |(minion, state): (&String, &String)| {
+            // A minion with a corrupted disk may keep the job from finishing.
+            let waits_on_corrupted = |(minion, state): (&String, &String)| {
                 state == "waiting" && facts.rotten.contains(minion.as_str())
             };
 
             // A batch pauses when it loses a minion that may be running, and no simulated operator
             // resumes it.
-            let pauses = |(minion, state): (&String, &String)| {
+            let paused_by_corrupted = |(minion, state): (&String, &String)| {
                 let was_lost = state == "unreachable" || job.returns.contains_key(minion);
                 job.paused && was_lost && facts.rotten.contains(minion.as_str())
             };
-            let waits_for_rotten =
-                job.progress.iter().any(waits) || job.progress.iter().any(pauses);
+            let is_blocked_by_corruption = job.progress.iter().any(waits_on_corrupted)
+                || job.progress.iter().any(paused_by_corrupted);
 
+            // Exactly the targeted minions have a state, and only they may return.
             for minion in job.expected.symmetric_difference(&job.progress.keys().cloned().collect())
             {
-                wrong(
+                report(
                     minion,
                     "it is targeted and has no state, or has one and is not targeted".into(),
                 );
             }
 
             for minion in job.returns.keys().filter(|minion| !job.expected.contains(*minion)) {
-                wrong(minion, "it returned and is not targeted".into());
+                report(minion, "it returned and is not targeted".into());
             }
 
+            // Each minion's final state must match its starts and returns.
             for (minion, state) in &job.progress {
                 let returned = job.returns.contains_key(minion);
                 let started = facts.starts.contains_key(&(minion, *jid));
                 match state.as_str() {
                     "returned" | "failed" if !returned => {
-                        wrong(minion, format!("it is {state} without a return"))
+                        report(minion, format!("it is {state} without a return"))
                     }
                     "returned" if !started && !job.pure => {
-                        wrong(minion, "it returned and never started".into())
+                        report(minion, "it returned and never started".into())
                     }
                     "interrupted" if !returned => {
-                        wrong(minion, "it is interrupted without a return".into())
+                        report(minion, "it is interrupted without a return".into())
                     }
                     "returned" | "failed" | "interrupted" => {}
-                    // A minion that started it had accepted it, and its answer replaces whatever
-                    // the truth thought meanwhile.
+                    // Only a job that never started may expire. A minion that started the job had
+                    // accepted it, and its return replaces any state that the masters assumed.
                     "expired" if job.may_expire && !started && !returned => {}
-                    // A minion that lost its journal is a new incarnation: masters do not ask it
-                    // for what the old one owed.
+                    // A minion that lost its journal is a new incarnation. Masters do not request
+                    // the old incarnation's returns from it.
                     "unreachable" if facts.rotten.contains(minion.as_str()) => {}
-                    // It also takes no job from before the first keepalive that told it the time:
-                    // such a job waits until its time to live is over.
+                    // Such a minion also accepts no job older than the first keepalive that gave it
+                    // the time. That job waits until its time to live ends.
                     "waiting" if facts.rotten.contains(minion.as_str()) => {}
-                    // Its place in a batch is taken as long.
-                    "held" if waits_for_rotten => {}
-                    other => wrong(minion, format!("at the end it is {other}")),
+                    // The rest of a batch stays queued while such a minion occupies a slot.
+                    "held" if is_blocked_by_corruption => {}
+                    other => report(minion, format!("at the end it is {other}")),
                 }
             }
 
-            if !job.done && !waits_for_rotten {
-                wrong(&"all".into(), "the job is not done".into());
+            if !job.done && !is_blocked_by_corruption {
+                report(&"all".into(), "the job is not done".into());
             }
 
-            // An outcome that rotted on its way is told as interrupted, and may have been recorded
-            // before.
-            let is_rotten =
+            // A minion reports a corrupted outcome as interrupted. That may conflict with the
+            // original outcome if it was already recorded.
+            let targets_corrupted_minion =
                 job.expected.iter().any(|minion| facts.rotten.contains(minion.as_str()));
-            if job.conflicts > 0 && !job.pure && !is_rotten {
-                wrong(
+            if job.conflicts > 0 && !job.pure && !targets_corrupted_minion {
+                report(
                     &"some".into(),
                     format!("{} answers contradict the recorded ones", job.conflicts),
                 );
@@ -514,28 +544,31 @@ fn check_outcomes(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
     }
 }
 
-fn check_keys(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
+/// Checks that every acknowledged acceptance or rejection of a key is on every master.
+fn check_keys(facts: &Facts<'_>, violations: &mut BTreeSet<Violation>) {
     for (master, keys) in &facts.keys {
-        let wanted = [
+        let decisions = [
             (&facts.accepted, "accepted", "acceptance"),
             (&facts.rejected, "rejected", "rejection"),
         ];
 
-        for (minions, wanted, word) in wanted {
+        for (minions, expected, decision) in decisions {
             for minion in minions {
-                if keys.get(*minion).is_none_or(|state| state != wanted) {
-                    let what = format!("the {word} of {minion}");
-                    found.insert(Violation::Lost { what, master: (*master).clone() });
+                if keys.get(*minion).is_none_or(|state| state != expected) {
+                    let what = format!("the {decision} of {minion}");
+                    violations.insert(Violation::Lost { what, master: (*master).clone() });
                 }
             }
         }
     }
 }
 
-fn check_agreement(facts: &Facts<'_>, found: &mut BTreeSet<Violation>) {
+/// Checks that all masters ended with the same jobs, the same keys and the same digest of their
+/// rows.
+fn check_agreement(facts: &Facts<'_>, violations: &mut BTreeSet<Violation>) {
     let mut compare = |what: String, values: BTreeSet<String>, masters: String| {
         if values.len() > 1 {
-            found.insert(Violation::Differs { what, masters });
+            violations.insert(Violation::Differs { what, masters });
         }
     };
 

@@ -1,4 +1,5 @@
-//! Good and bad histories: a checker that never complains proves nothing.
+//! Tests the checker on a valid history and on histories with one defect each. A checker that never
+//! reports anything would prove nothing.
 
 use super::*;
 use crate::history::History;
@@ -10,6 +11,7 @@ fn names(of: &[&str]) -> BTreeSet<String> {
     of.iter().map(|name| (*name).to_owned()).collect()
 }
 
+/// Returns a finished job of `request` that both minions ran successfully.
 fn job(request: &str) -> JobSeen {
     let state = |state: &str| {
         ["minion-1", "minion-2"].map(|minion| (minion.to_owned(), state.to_owned())).into()
@@ -28,6 +30,7 @@ fn job(request: &str) -> JobSeen {
     }
 }
 
+/// Returns the submission of a job for both minions. It counts as acknowledged if `jid` is given.
 fn submit(
     request: &str,
     jid: Option<&str>,
@@ -40,7 +43,7 @@ fn submit(
     Operation { process: "operator-1".into(), op, ok: jid.is_some(), revision, begun_ns, ended_ns }
 }
 
-/// One job, done by two minions, read on three masters.
+/// Returns a valid history in which two minions run one job and three masters are read at the end.
 fn good() -> Vec<Operation> {
     let history = History::default();
     let at = Duration::from_nanos;
@@ -63,17 +66,19 @@ fn good() -> Vec<Operation> {
     history.operations()
 }
 
-/// Changes a good history and expects a complaint that contains `words`.
-fn expect(words: &str, change: impl FnOnce(&mut Vec<Operation>)) {
+/// Applies `change` to the valid history, and asserts that the checker reports a violation whose
+/// text contains `expected`.
+fn expect(expected: &str, change: impl FnOnce(&mut Vec<Operation>)) {
     let mut history = good();
     change(&mut history);
-    let found: Vec<String> = check(&history).iter().map(ToString::to_string).collect();
+    let violations: Vec<String> = check(&history).iter().map(ToString::to_string).collect();
     assert!(
-        found.iter().any(|complaint| complaint.contains(words)),
-        "{words:?} is not among {found:#?}"
+        violations.iter().any(|violation| violation.contains(expected)),
+        "{expected:?} is not among {violations:#?}"
     );
 }
 
+/// Applies `change` to every master's final view of every job.
 fn each_job(history: &mut [Operation], mut change: impl FnMut(&mut JobSeen)) {
     for operation in history {
         if let Op::ReadJob { job, .. } = &mut operation.op {
@@ -82,8 +87,9 @@ fn each_job(history: &mut [Operation], mut change: impl FnMut(&mut JobSeen)) {
     }
 }
 
-fn position(history: &[Operation], is: impl Fn(&Op) -> bool) -> usize {
-    history.iter().position(|operation| is(&operation.op)).expect("it is there")
+/// Returns the index of the first operation that satisfies `predicate`.
+fn position(history: &[Operation], predicate: impl Fn(&Op) -> bool) -> usize {
+    history.iter().position(|operation| predicate(&operation.op)).expect("it is there")
 }
 
 #[test]
@@ -150,6 +156,7 @@ fn a_refused_job_that_ran_is_found_and_an_unknown_one_may_run() {
         let at = position(history, |op| matches!(op, Op::Submit { .. }));
         history[at].ok = false;
     });
+
     let mut history = good();
     let unknown = submit("r9", None, 0, 30, NEVER);
     history.push(unknown);
@@ -173,7 +180,8 @@ fn an_outcome_that_does_not_fit_is_found() {
         history.retain(|operation| !matches!(operation.op, Op::Start { .. }))
     });
 
-    let expired = |history: &mut Vec<Operation>, may_expire| {
+    // A job may expire on a minion only if it never started there and had a short time to live.
+    let expire_minion_2 = |history: &mut Vec<Operation>, may_expire| {
         each_job(history, |job| {
             job.may_expire = may_expire;
             job.progress.insert("minion-2".into(), "expired".into());
@@ -181,14 +189,17 @@ fn an_outcome_that_does_not_fit_is_found() {
         });
     };
 
-    expect("at the end it is expired", |history| expired(history, true));
+    expect("at the end it is expired", |history| expire_minion_2(history, true));
+
     let mut unstarted = good();
     unstarted.retain(|operation| operation.process != "minion-2");
-    expired(&mut unstarted, false);
+    expire_minion_2(&mut unstarted, false);
     assert_eq!(check(&unstarted).len(), 1, "its time has not ended");
 
-    expired(&mut unstarted, true);
+    expire_minion_2(&mut unstarted, true);
     assert_eq!(check(&unstarted), [], "no master offered it in time");
+
+    // The job's targets must be those that were submitted.
     expect("which has", |history| {
         each_job(history, |job| job.expected.retain(|minion| minion != "minion-2"))
     });
@@ -196,7 +207,7 @@ fn an_outcome_that_does_not_fit_is_found() {
 
 #[test]
 fn only_a_minion_whose_disk_rotted_may_forget_what_it_owes() {
-    let forgets = |history: &mut Vec<Operation>| {
+    let lose_return = |history: &mut Vec<Operation>| {
         each_job(history, |job| {
             job.progress.insert("minion-2".into(), "unreachable".into());
             job.returns.remove("minion-2");
@@ -204,22 +215,29 @@ fn only_a_minion_whose_disk_rotted_may_forget_what_it_owes() {
         });
     };
 
-    expect("minion-2 in 20261123000000000101: at the end it is unreachable", forgets);
-    expect("contradict the recorded ones", forgets);
-    let mut rotten = good();
-    forgets(&mut rotten);
-    let fault = position(&rotten, |op| matches!(op, Op::Fault { .. }));
-    rotten[fault].op = Op::Fault { fault: "rot minion-1".into() };
-    assert!(
-        matches!(check(&rotten).as_slice(), [Violation::Outcome { minion, .. }] if minion == "minion-2")
-    );
+    // Without corruption, minion-2's lost return and the conflict are both violations.
+    expect("minion-2 in 20261123000000000101: at the end it is unreachable", lose_return);
+    expect("contradict the recorded ones", lose_return);
 
-    rotten[fault].op = Op::Fault { fault: "rot minion-2".into() };
-    assert_eq!(check(&rotten), []);
-    let start = position(&rotten, |op| matches!(op, Op::Start { .. }));
-    rotten.push(rotten[start].clone());
+    // Corruption on another minion excuses only the conflict.
+    let mut corrupted = good();
+    lose_return(&mut corrupted);
+    let fault = position(&corrupted, |op| matches!(op, Op::Fault { .. }));
+    corrupted[fault].op = Op::Fault { fault: "rot minion-1".into() };
+    assert!(matches!(
+        check(&corrupted).as_slice(),
+        [Violation::Outcome { minion, .. }] if minion == "minion-2"
+    ));
+
+    // Corruption on minion-2 excuses both.
+    corrupted[fault].op = Op::Fault { fault: "rot minion-2".into() };
+    assert_eq!(check(&corrupted), []);
+
+    // Starting a job twice is never excused.
+    let start = position(&corrupted, |op| matches!(op, Op::Start { .. }));
+    corrupted.push(corrupted[start].clone());
     assert!(
-        matches!(check(&rotten).as_slice(), [Violation::StartedTwice { .. }]),
+        matches!(check(&corrupted).as_slice(), [Violation::StartedTwice { .. }]),
         "not even with a rotten journal"
     );
 }
@@ -245,6 +263,7 @@ fn masters_that_disagree_are_found() {
 
 #[test]
 fn writes_out_of_order_are_found() {
+    // Add a valid second job, submitted after the first (log index 5) was acknowledged.
     let mut history = good();
     let second = "20261123000000000201";
     history.push(submit("r2", Some(second), 7, 30, 40));
@@ -263,11 +282,14 @@ fn writes_out_of_order_are_found() {
     }
 
     assert_eq!(check(&history), []);
+
+    // Giving the second job a lower log index is a violation.
     let at = history.iter().position(|operation| operation.revision == 7).expect("it is there");
     history[at].revision = 4;
     let found = check(&history);
     assert!(matches!(found.as_slice(), [Violation::OutOfOrder { .. }]), "{found:?}");
 
+    // The order is allowed if the two submissions overlapped in time.
     history[at].begun_ns = 15;
     assert_eq!(check(&history), [], "they overlapped");
 }
@@ -307,6 +329,7 @@ fn a_forgotten_rejection_is_found() {
     expect("the rejection of stranger was acknowledged", |history| {
         reject(history, Some("pending"))
     });
+
     let mut kept = good();
     reject(&mut kept, Some("rejected"));
     assert_eq!(check(&kept), []);
@@ -322,7 +345,8 @@ fn a_master_that_was_not_read_is_found() {
 
 #[test]
 fn a_batch_of_one_that_ran_on_two_minions_at_once_is_found() {
-    // Both minions of the good history start at 22. The second one is moved to 40.
+    // Both minions of the valid history start at 22 ns. Move the second start to 40 ns, and end the
+    // first execution at `first_ends_ns`.
     let run_as_batch = |history: &mut Vec<Operation>, first_ends_ns: u64| {
         each_job(history, |job| job.batch_size = Some(1));
         let second = position(history, |op| matches!(op, Op::Start { .. })) + 1;

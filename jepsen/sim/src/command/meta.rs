@@ -1,4 +1,5 @@
-//! `saltern-sim meta`: the same seeds twice have to give the same bytes.
+//! `saltern-sim meta` checks determinism. It runs each seed twice, and the two histories must be
+//! identical.
 
 use crate::many::differing;
 use crate::{Nemesis, Options};
@@ -10,10 +11,10 @@ pub(super) struct Meta {
     /// The first seed
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// How many seeds, each under the plans `classic` and `full`
+    /// Number of seeds; each runs with the nemeses `classic` and `full`
     #[arg(long, default_value_t = 3)]
     count: u64,
-    /// How many faults are made in each run
+    /// Number of faults to inject in each run
     #[arg(long, default_value_t = 5)]
     steps: usize,
 }
@@ -27,9 +28,13 @@ impl Meta {
             })
             .map(|options| Options { faults: self.steps, ..options })
             .collect();
-        let wrong = differing(&all);
-        wrong.iter().for_each(|outcome| println!("{outcome}"));
-        println!("{} runs made twice, {} of them not the same or broken", all.len(), wrong.len());
-        if wrong.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+        let failures = differing(&all);
+        failures.iter().for_each(|outcome| println!("{outcome}"));
+        println!(
+            "{} runs made twice, {} of them not the same or broken",
+            all.len(),
+            failures.len()
+        );
+        if failures.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
     }
 }

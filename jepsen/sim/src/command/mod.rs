@@ -1,5 +1,5 @@
-//! The subcommands of `saltern-sim`, one a file. Exit codes: 0 everything held · 1 something did
-//! not.
+//! The subcommands of `saltern-sim`, one per file. The program exits with 0 if all checks passed,
+//! and with 1 otherwise.
 
 mod meta;
 mod planted;
@@ -15,19 +15,22 @@ use std::process::ExitCode;
     about = "Simulates whole clusters, so that every fault repeats"
 )]
 enum Command {
-    /// Whole clusters in one thread, each from one seed, broken in every way while jobs run
+    /// Simulate clusters that run jobs under faults, one cluster per seed
     Run(run::Simulation),
-    /// The same seeds twice: they have to give the same bytes
+    /// Check determinism: run each seed twice and compare the histories byte for byte
     Meta(meta::Meta),
-    /// Bugs made on purpose: each has to be noticed
+    /// Plant known bugs and check that the simulation catches each one
     Planted(planted::Planted),
 }
 
-/// Carries out the command line of this process.
+/// Parses this process's command line, runs the subcommand and returns the exit code.
+///
+/// Fails if the subcommand cannot do its work, for example because a child process or a file fails.
+/// Violations only affect the exit code.
 pub fn main() -> anyhow::Result<ExitCode> {
     match Command::parse() {
         Command::Run(simulation) => simulation.run(),
-        Command::Meta(wanted) => Ok(wanted.run()),
-        Command::Planted(wanted) => wanted.run(),
+        Command::Meta(args) => Ok(args.run()),
+        Command::Planted(args) => args.run(),
     }
 }

@@ -1,6 +1,8 @@
-//! `saltern-sim planted`: breaks the product on purpose and looks whether the simulation notices.
+//! `saltern-sim planted` switches on known bugs in the product and checks that the simulation
+//! catches them.
 //!
-//! The last line says how many bugs were hunted: without it the command was interrupted.
+//! The last line of output gives the number of bugs. If that line is missing, the command was
+//! interrupted.
 
 use crate::hunt::{HUNTS, Hunt, SEEDS_MAX};
 use anyhow::Context;
@@ -10,18 +12,21 @@ use std::process::ExitCode;
 
 #[derive(Args)]
 pub(super) struct Planted {
-    /// Which bugs, by name [default: all that the simulation can reach]
+    /// Names of the bugs to plant [default: all that the simulation can reach]
     names: Vec<String>,
     /// The first seed
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// How many seeds are tried for each
+    /// Maximum number of seeds to try for each bug
     #[arg(long, default_value_t = SEEDS_MAX)]
     seeds_max: u64,
 }
 
 impl Planted {
-    /// Prints one row of the table in RESULTS.md for each.
+    /// Searches for each bug and prints its row of the table in RESULTS.md. The exit code is 1 if
+    /// any bug was not caught.
+    ///
+    /// Fails if a bug's name is unknown or a child process cannot be run.
     pub(super) fn run(&self) -> anyhow::Result<ExitCode> {
         let named: Vec<Hunt> = self
             .names
@@ -34,12 +39,12 @@ impl Planted {
 
         let mut missed = 0;
         for hunt in hunts {
-            let caught = hunt.run(&program, self.seed, self.seeds_max)?;
-            println!("{caught}");
-            if let Some(by) = &caught.by {
-                eprintln!("  again: {by}");
+            let result = hunt.run(&program, self.seed, self.seeds_max)?;
+            println!("{result}");
+            if let Some(failing_run) = &result.by {
+                eprintln!("  again: {failing_run}");
             }
-            missed += usize::from(!caught.is_caught());
+            missed += usize::from(!result.is_caught());
         }
 
         println!("{all} bugs, {missed} of them not caught");

@@ -1,8 +1,9 @@
-//! `saltern-sim run`: simulations, one seed after another, each of many in a process of its own.
+//! `saltern-sim run` runs simulations, one seed after another. With several seeds, each runs in its
+//! own process.
 //!
-//! The last line says how many seeds were run: without it the command was interrupted. A seed that
-//! breaks something is kept in `jepsen/seeds.txt`, where that file is there, and run by the tests
-//! for ever.
+//! The last line of output gives the number of seeds. If that line is missing, the command was
+//! interrupted. A seed that finds a violation is appended to `jepsen/seeds.txt` if that file
+//! exists, and the tests replay it from then on.
 
 use crate::many::{Outcome, outcome_of, run_apart};
 use crate::plan::FAULTS_DEFAULT;
@@ -16,62 +17,66 @@ use std::process::ExitCode;
 
 #[derive(Args)]
 pub(super) struct Simulation {
-    /// Decides everything: the same seed gives the same history
+    /// The first seed. The same seed always gives the same history
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// How many seeds, from --seed on
+    /// Number of consecutive seeds to run, starting at --seed
     #[arg(long, default_value_t = 1)]
     count: u64,
-    /// How many faults are made in each run
+    /// Number of faults to inject in each run
     #[arg(long, default_value_t = FAULTS_DEFAULT)]
     steps: usize,
-    /// What sort of plan, and of cluster: full, classic, wide, power, elections, votes, leaders,
-    /// minions, clocks, snapshots, rot, wipe, files, rollback or revocations
+    /// Kind of faults and of cluster: full, classic, wide, power, elections, votes, leaders,
+    /// minions, clocks, snapshots, rot, wipe, files, runs, batches, rollback or revocations
     #[arg(long, default_value_t = Nemesis::Full)]
     nemesis: Nemesis,
-    /// Breaks something on purpose first, by its name
+    /// Name of a bug to plant before the run
     #[arg(long)]
     planted: Option<String>,
-    /// Runs every seed twice, and fails if the two histories are not the same bytes
+    /// Run every seed twice, and fail if the two histories differ
     #[arg(long)]
     twice: bool,
-    /// Where the history of the last run is written, as JSON lines
+    /// File to which the history of the last run is written, as JSON lines
     #[arg(long)]
     history: Option<PathBuf>,
-    /// Where seeds that break something are kept [default: jepsen/seeds.txt, where it is there]
+    /// File to which failing seeds are appended [default: jepsen/seeds.txt, if it exists]
     #[arg(long, value_name = "FILE")]
     keep: Option<PathBuf>,
-    /// Prints what came of one seed as a line of JSON, and nothing else
+    /// Print only the result of one seed, as a line of JSON
     #[arg(long, hide = true)]
     outcome: bool,
 }
 
-/// The seeds that the tests repeat, from the top of the repository.
+/// The path of the regression seeds that the tests replay, relative to the repository's root.
 const SEEDS: &str = "jepsen/seeds.txt";
 
 impl Simulation {
+    /// Runs all requested seeds and prints their results. The exit code is 1 if any seed found a
+    /// violation.
+    ///
+    /// Fails if the planted bug is unknown, if `--twice` finds a difference, or on an I/O error.
     pub(super) fn run(&self) -> anyhow::Result<ExitCode> {
         let bug = self.planted.as_deref().map(planted::by_name).transpose()?;
-        let of_seed =
+        let options_for =
             |seed| Options { seed, faults: self.steps, nemesis: self.nemesis, planted: bug };
         if self.outcome {
-            let outcome = self.one(of_seed(self.seed))?;
+            let outcome = self.one(options_for(self.seed))?;
             println!("{}", process::line(&outcome));
             return Ok(code_of(outcome.broken.is_empty()));
         }
 
-        let mut broken = 0;
+        let mut failed_seeds = 0;
         for seed in self.seed..self.seed + self.count {
-            let outcome = self.one(of_seed(seed))?;
+            let outcome = self.one(options_for(seed))?;
             self.tell(&outcome)?;
-            broken += usize::from(!outcome.broken.is_empty());
+            failed_seeds += usize::from(!outcome.broken.is_empty());
         }
 
-        println!("{} seeds, {broken} of them broke something", self.count);
-        Ok(code_of(broken == 0))
+        println!("{} seeds, {failed_seeds} of them broke something", self.count);
+        Ok(code_of(failed_seeds == 0))
     }
 
-    /// Runs one, and once more if that was asked for.
+    /// Runs one seed. With `--twice`, runs it again and fails if the histories differ.
     fn one(&self, options: Options) -> anyhow::Result<Outcome> {
         let first = self.once(options)?;
         if self.twice {
@@ -84,24 +89,26 @@ impl Simulation {
         Ok(first)
     }
 
-    /// With several seeds each runs in its own process, so that an abort ends no other; a child
-    /// process returns no history.
+    /// Runs one simulation and writes its history if `--history` is given.
+    ///
+    /// With several seeds, each runs in a child process so that an abort does not end the others.
+    /// `--history` turns this off, because a child process does not return its history.
     fn once(&self, options: Options) -> anyhow::Result<Outcome> {
         if self.count > 1 && self.history.is_none() {
             let program = std::env::current_exe().context("where this program is")?;
             return Ok(process::outcome(&program, options)?);
         }
 
-        let done = run_apart(options);
-        if let (Some(path), Ok(run)) = (&self.history, &done) {
+        let result = run_apart(options);
+        if let (Some(path), Ok(run)) = (&self.history, &result) {
             std::fs::write(path, history::to_bytes(&run.history))
                 .with_context(|| path.display().to_string())?;
         }
-        Ok(outcome_of(options, &done))
+        Ok(outcome_of(options, &result))
     }
 
-    /// Prints what came of a seed. One that broke something is kept, and the command that repeats
-    /// it is printed.
+    /// Prints the result of one seed. If it failed, also prints the command that replays it and
+    /// appends it to the seeds file.
     fn tell(&self, outcome: &Outcome) -> anyhow::Result<()> {
         let Outcome { options, operations, broken, .. } = outcome;
         let shape = Shape::of(options.nemesis, options.seed);
@@ -118,8 +125,8 @@ impl Simulation {
         }
 
         println!("{outcome}");
-        let usual = Some(Path::new(SEEDS)).filter(|path| path.exists());
-        if let Some(path) = self.keep.as_deref().or(usual)
+        let default_path = Some(Path::new(SEEDS)).filter(|path| path.exists());
+        if let Some(path) = self.keep.as_deref().or(default_path)
             && seeds::keep(path, outcome).with_context(|| path.display().to_string())?
         {
             println!("  kept in {}", path.display());
@@ -129,6 +136,6 @@ impl Simulation {
     }
 }
 
-fn code_of(good: bool) -> ExitCode {
-    if good { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+fn code_of(passed: bool) -> ExitCode {
+    if passed { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }

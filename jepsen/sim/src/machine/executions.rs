@@ -9,8 +9,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The jobs that run on one minion. Clones share them, and they outlive a boot so that a crash can
-/// end them.
+/// The set of jobs that are running on one minion. Clones share the set. It outlives a boot, so
+/// that the jobs' ends can be recorded after a crash.
 #[derive(Clone)]
 pub(super) struct Executions {
     minion: String,

@@ -1,9 +1,9 @@
-//! The simulated machines and the software on them: the real masters and minions, on simulated
-//! edges.
+//! The simulated machines, which run the real master and minion code on simulated clocks, disks and
+//! network.
 //!
-//! **Invariants.** What a machine keeps over a crash stands in [`Master`] or [`Minion`]: its disk
-//! and the number of its boots. Everything else belongs to one boot and goes with it.
-//! [`Master::crash`] is called after the machine's runtime is gone: it loses what was not synced.
+//! **Invariants.** Everything that survives a crash, such as the disk and the boot count, is stored
+//! in [`Master`] or [`Minion`]. All other state belongs to one boot and is dropped with it.
+//! [`Master::crash`] is called after the machine's runtime is gone, and discards unsynced writes.
 
 mod executions;
 pub(crate) mod joining;
@@ -53,30 +53,30 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::sync::mpsc::UnboundedSender;
 
-/// Pause between two looks for the credentials of a master that has not joined yet.
+/// The interval at which a master that has not joined yet checks its disk for credentials.
 const CREDENTIALS_POLL: Duration = Duration::from_millis(50);
 
-/// Pause before a minion that could not start is started again.
+/// The delay before a minion that failed to start is started again.
 const MINION_RESTART: Duration = Duration::from_millis(250);
 
-/// Where a minion keeps what it remembers.
+/// The data directory of a minion on its simulated disk.
 const MINION_DIR: &str = "/simulated/minion";
 
-/// What software ends with.
+/// The result with which a machine's software exits.
 pub type Ended = turmoil::Result;
 
-/// What the machines of one simulation have in common.
+/// The settings and the history that all machines of one simulation share.
 #[derive(Debug, Clone)]
 pub struct Common {
-    /// The seed of everything.
+    /// The seed from which all randomness is derived.
     pub seed: u64,
-    /// What the cluster is like.
+    /// The size and configuration of the cluster.
     pub shape: Rc<Shape>,
-    /// What is written about the run.
+    /// The history of the run.
     pub history: History,
 }
 
-/// Ends one boot of one machine from outside.
+/// A handle with which the simulation kills the process of one machine, valid for one boot.
 #[derive(Default)]
 pub struct Switch {
     off: Notify,
@@ -84,13 +84,14 @@ pub struct Switch {
 }
 
 impl Switch {
-    /// Has the machine close its connections, as a kernel does for a process that is killed, in the
-    /// next step of time. Afterwards the machine is to be crashed.
+    /// Makes the machine close its connections in the next simulation step, as a kernel does for a
+    /// killed process. The caller must crash the machine after that step.
     pub fn turn_off(&self) {
         self.off.notify_one();
     }
 
-    /// Runs `software` until it ends, or the switch is turned off and the machine crashes.
+    /// Runs `software` until it exits or the switch is turned off. In the latter case, closes all
+    /// connections and waits for the simulation to crash the machine.
     async fn run(&self, software: impl Future<Output = Ended>) -> Ended {
         tokio::pin!(software);
         tokio::select! {
@@ -103,7 +104,7 @@ impl Switch {
     }
 }
 
-/// The edges of one boot.
+/// Creates the simulated transport, clock, random source and disk for one boot of `host`.
 fn io(
     common: &Common,
     host: Host,
@@ -125,14 +126,14 @@ fn io(
     }
 }
 
-/// How a master's software ends by itself.
+/// The reason why a simulated master exited by itself.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Fate {
-    /// Its data are not what was written: it takes no part any more.
+    /// The master found its data corrupted, and must not take part in the cluster any more.
     Corrupt(String),
-    /// It could not go on.
+    /// The master hit another fatal error.
     Failed(String),
-    /// It is no member of its cluster any more.
+    /// The master was removed from its cluster.
     Removed(String),
 }
 
@@ -143,45 +144,48 @@ impl fmt::Display for Fate {
     }
 }
 
-/// A machine with a master on it.
+/// A simulated machine that runs a master.
 pub struct Master {
-    /// Which.
+    /// The machine's name in the simulation.
     pub host: Host,
-    /// Its small files.
+    /// The disk for small files, such as the credentials.
     pub disk: SimDisk,
-    /// Its configuration.
+    /// The master's configuration.
     pub config: Config,
-    /// Its boots so far.
+    /// The number of times that the machine has booted.
     pub boots: Cell<u64>,
-    /// The newest feature level that the version on it knows.
+    /// The highest feature level that the installed version supports.
     pub level: Cell<u32>,
-    /// The id under which it started last; 0 if it never did.
+    /// The id with which the master last started, or 0 if it never has.
     pub id: Cell<MasterId>,
-    /// The request queue and the truth of the boot that runs, once it does.
+    /// The operators' request queue and the consensus handle. `None` unless the master is running.
     pub open: RefCell<Option<(Rc<Requests>, Consensus)>>,
-    /// The sessions of the boot that runs, once it does.
+    /// The minion sessions. `None` unless the master is running.
     pub sessions: RefCell<Option<Sessions>>,
-    /// The switch of the boot that runs.
+    /// The kill switch of the current boot.
     pub switch: RefCell<Rc<Switch>>,
-    /// Its wall clock.
+    /// The machine's wall clock.
     pub wall: WallClock,
-    /// How its software ended by itself, until the world has seen it.
+    /// The reason why the master exited by itself, until the simulation has handled the exit.
     pub fate: RefCell<Option<Fate>>,
-    /// Its tables and its log.
+    /// The storage engine for the tables and the Raft log.
     pub engine: MemoryEngine,
-    /// Its revisions of files.
+    /// The repository with the revisions of files.
     pub files: Arc<MemoryRepository>,
-    /// Its revisions of pillar.
+    /// The repository with the revisions of pillar.
     pub pillar: Arc<MemoryRepository>,
-    /// Whether it lost revisions to a fault, until the world has seen that.
+    /// Whether a fault has destroyed revisions, until the checker of pushes has noticed.
     pub lost_files: Cell<bool>,
-    /// An older copy of its tables and its log.
+    /// An older copy of the tables and the log, for a later rollback.
     copy: RefCell<Option<MemoryEngine>>,
     common: Common,
 }
 
 impl Master {
-    /// A machine that was never switched on.
+    /// Creates a master machine that has never booted, with a wall clock that is `wall_skew_micros`
+    /// ahead.
+    ///
+    /// Fails if no valid configuration can be built from the host's name.
     pub fn new(host: Host, wall_skew_micros: i64, common: Common) -> Result<Self, String> {
         let config = Config::from_keys(MasterKeys::default(), &host.name())
             .map_err(|error| error.to_string())?;
@@ -206,7 +210,10 @@ impl Master {
         })
     }
 
-    /// Makes this machine the first master of a cluster, as `saltern-master init` does.
+    /// Makes this machine the first master of a new cluster, as `saltern-master init` does. Returns
+    /// the fingerprint of the cluster's CA.
+    ///
+    /// Fails if the cluster's credentials cannot be created or stored.
     pub fn bootstrap(&self) -> Result<Fingerprint, String> {
         let entropy = SimEntropy::new(self.common.seed, self.host.number(), u64::MAX);
         let mut config = self.config.clone();
@@ -223,8 +230,11 @@ impl Master {
         Ok(bootstrapped.ca_fingerprint)
     }
 
-    /// The process is gone, and its runtime with it: now what was not synced goes, too, but for
-    /// what `keep` says of it.
+    /// Discards the unsynced writes of a crashed master. Call it after the machine's runtime is
+    /// gone.
+    ///
+    /// `keep` receives the amount of unsynced data and returns how much of it survives, as a
+    /// prefix.
     pub fn crash(&self, keep: &mut dyn FnMut(usize) -> usize) {
         self.let_go();
         *self.fate.borrow_mut() = None;
@@ -233,83 +243,106 @@ impl Master {
         self.pillar.lose_power();
     }
 
-    /// Drops what is held here of the boot that runs: it must not outlive it.
+    /// Drops the handles to the running master, which must not outlive its boot.
     pub fn let_go(&self) {
         *self.open.borrow_mut() = None;
         *self.sessions.borrow_mut() = None;
     }
 
-    /// What it asks the others for when it has lost its data, as `saltern-master rejoin` does.
-    pub fn rejoin(&self, gone: MasterId, identity: &Identity) -> Ask {
+    /// Builds the request for a new id that this master sends after losing its data, as
+    /// `saltern-master rejoin` does.
+    pub fn rejoin(&self, former_id: MasterId, identity: &Identity) -> Ask {
         let joiner = bootstrap::joiner(&self.config, identity, self.level.get());
-        Ask::Rejoin { gone, rejoin: Box::new(RejoinRequest::new(gone, joiner, identity)) }
+        Ask::Rejoin {
+            gone: former_id,
+            rejoin: Box::new(RejoinRequest::new(former_id, joiner, identity)),
+        }
     }
 
-    /// What it asks the others for when it is new and has a token, as `saltern-master join` does.
+    /// Builds the request with which this master joins as a new member with the token `secret`, as
+    /// `saltern-master join` does.
     pub fn join(&self, identity: &Identity, secret: JoinSecret, request: RequestId) -> Ask {
         let joiner = bootstrap::joiner(&self.config, identity, self.level.get());
         Ask::Join { join: Box::new(JoinRequest::new(secret, joiner, identity)), request }
     }
 
-    /// Puts what it was given in the place of what it was, with an empty log.
-    pub fn come_back(&self, fresh: Fresh) -> Result<(), String> {
-        let text = |error: &dyn fmt::Display| error.to_string();
-        let pinned = self.credentials().map_err(|error| text(&error))?.ca.fingerprint();
-        let credentials = bootstrap::accept(&self.config, *fresh.identity, *fresh.grant, pinned)?;
-        self.wipe().map_err(|error| text(&error))?;
-        if fresh.joins {
+    /// Replaces this master's credentials with newly granted ones, and erases its log and tables.
+    /// If it joins as a new member, its other files are erased too.
+    ///
+    /// Fails if the old credentials cannot be read, if the grant does not match their CA, or if the
+    /// disk fails.
+    pub fn come_back(&self, granted: Fresh) -> Result<(), String> {
+        let to_text = |error: &dyn fmt::Display| error.to_string();
+        let pinned = self.credentials().map_err(|error| to_text(&error))?.ca.fingerprint();
+        let credentials =
+            bootstrap::accept(&self.config, *granted.identity, *granted.grant, pinned)?;
+        self.wipe().map_err(|error| to_text(&error))?;
+        if granted.joins {
             self.disk.format();
         }
-        credentials.store(&self.disk, &self.config.data_dir).map_err(|error| text(&error))
+        credentials.store(&self.disk, &self.config.data_dir).map_err(|error| to_text(&error))
     }
 
-    /// Log, state, snapshots, mark and repositories are gone.
+    /// Erases the master's log, tables, snapshots, marker file and repositories. The credentials
+    /// remain.
+    ///
+    /// Fails if the storage engine cannot remove the data.
     pub fn wipe(&self) -> Result<(), StoreError> {
         self.lose_files();
         self.engine.remove(&self.config.data_dir)
     }
 
-    /// Its repositories are gone.
+    /// Erases the master's repositories of files and pillar.
     pub fn lose_files(&self) {
-        // Memory does not fail.
+        // Resetting an in-memory repository cannot fail.
         let _ = (self.files.reset(), self.pillar.reset());
         self.lost_files.set(true);
     }
 
-    /// Keeps a copy of what is durable of log, state, snapshots and mark.
+    /// Saves a copy of the durable part of the log, tables, snapshots and marker file.
     pub fn copy_disk(&self) {
         *self.copy.borrow_mut() = Some(self.engine.copy());
     }
 
-    /// Puts that copy in their place.
+    /// Rolls the master's storage back to the copy from [`Master::copy_disk`]. Does nothing if
+    /// there is no copy.
     pub fn put_back(&self) {
         if let Some(copy) = self.copy.take() {
             self.engine.put_back(&self.config.data_dir, &copy);
         }
     }
 
-    /// Flips a bit in one of the newest entries of its log.
+    /// Flips a bit in the log entry that is `back` entries before the last. Returns `false` if
+    /// nothing was corrupted.
     pub fn rot(&self, back: usize) -> bool {
         let log = self.config.data_dir.join(saltern_store::dir::LOG);
         self.engine.rot(&log, back)
     }
 
-    /// Who it is, as its disk says.
+    /// Loads the master's credentials from its disk.
+    ///
+    /// Fails if they are missing or cannot be read.
     pub fn credentials(&self) -> Result<Credentials, CredentialsError> {
         Credentials::load(&self.disk, &self.config.data_dir)
     }
 
-    /// One boot of the master, to its end.
+    /// Runs one boot of the master, until the simulation crashes the machine.
+    ///
+    /// Fails if the master's credentials or bootstrap files cannot be read or updated.
     pub async fn run(self: Rc<Self>) -> Ended {
         let switch = Rc::new(Switch::default());
         *self.switch.borrow_mut() = Rc::clone(&switch);
         switch.run(self.serve(&switch)).await
     }
 
+    /// Starts the master's node on simulated I/O, and serves operator requests until the node
+    /// fails.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "all other errors are failures")]
     async fn serve(&self, switch: &Switch) -> Ended {
         let boot = self.boots.get() + 1;
         self.boots.set(boot);
 
+        // A master that has not joined yet waits until the simulation stores its credentials.
         let credentials = loop {
             match Credentials::load(&self.disk, &self.config.data_dir) {
                 Ok(credentials) => break Arc::new(credentials),
@@ -320,7 +353,7 @@ impl Master {
 
         self.id.set(credentials.master);
         let io = io(&self.common, self.host, boot, &self.wall, &self.disk, switch);
-        let edges = Edges {
+        let dependencies = Edges {
             mesh: Arc::new(SimTransport::new(Some(credentials.master), switch.connections.clone())),
             io,
             engine: Arc::new(self.engine.clone()),
@@ -348,17 +381,19 @@ impl Master {
             level: self.level.get(),
         };
 
+        // Start the node. A failure is reported as an exit of the master.
         let bootstrap = self.bootstrap_proposal()?;
-        let node = match Node::start(node_config, edges, credentials, bootstrap).await {
+        let node = match Node::start(node_config, dependencies, credentials, bootstrap).await {
             Ok(node) => Rc::new(node),
             Err(error) => {
-                let fate = error
+                let exit = error
                     .corruption()
                     .map_or_else(|| Fate::Failed(error.to_string()), Fate::Corrupt);
-                return self.end(fate).await;
+                return self.end(exit).await;
             }
         };
 
+        // Make the running master available to the operators and the checkers.
         bootstrap::settle(&self.disk, &self.config.data_dir)?;
         let requests = Rc::new(Requests::default());
         *self.open.borrow_mut() = Some((Rc::clone(&requests), node.consensus.clone()));
@@ -366,16 +401,17 @@ impl Master {
 
         tokio::select! {
             () = serve(requests, Rc::clone(&node)) => Ok(()),
-            cause = node.failed() => self.end(match cause {
-                NodeError::Corrupt(cause) => Fate::Corrupt(cause),
-                NodeError::Removed(cause) => Fate::Removed(cause),
+            failure = node.failed() => self.end(match failure {
+                NodeError::Corrupt(reason) => Fate::Corrupt(reason),
+                NodeError::Removed(reason) => Fate::Removed(reason),
                 other => Fate::Failed(other.to_string()),
             }).await,
         }
     }
 
-    /// What is left to do of a cluster's beginning. Its first master may be older than this build,
-    /// and so may its cluster.
+    /// Returns the proposal that bootstraps the cluster, if this master has yet to make it. The
+    /// proposal's feature level is set to the simulated one, so that a cluster can start as an
+    /// older version.
     fn bootstrap_proposal(&self) -> Result<Option<Proposal>, BootstrapError> {
         let mut bootstrap = bootstrap::pending(&self.disk, &self.config.data_dir)?;
         if let Some(Proposal {
@@ -388,13 +424,15 @@ impl Master {
         Ok(bootstrap)
     }
 
-    /// The end of the process; the world crashes the machine after the current step.
-    async fn end(&self, fate: Fate) -> Ended {
+    /// Records that the master has exited by itself, and never returns. The simulation crashes the
+    /// machine after the current step.
+    async fn end(&self, exit: Fate) -> Ended {
         self.let_go();
-        *self.fate.borrow_mut() = Some(fate);
+        *self.fate.borrow_mut() = Some(exit);
         std::future::pending().await
     }
 
+    /// Returns the Raft configuration for the cluster's timing profile.
     fn timing(&self) -> GroupConfig {
         let mut group = GroupConfig::default();
         group.follow(self.common.shape.profile.timing());
@@ -402,7 +440,7 @@ impl Master {
     }
 }
 
-/// The same ports on every address.
+/// Returns `endpoints` with each host replaced by `0.0.0.0`, for binding.
 fn everywhere(endpoints: &Endpoints) -> Endpoints {
     let any = |address: &Address| Address::new("0.0.0.0", address.port());
     Endpoints {
@@ -413,21 +451,21 @@ fn everywhere(endpoints: &Endpoints) -> Endpoints {
     }
 }
 
-/// A machine with a minion on it.
+/// A simulated machine that runs a minion.
 pub struct Minion {
-    /// Which.
+    /// The machine's name in the simulation.
     pub host: Host,
-    /// Its name.
+    /// The minion's id.
     pub id: MinionId,
-    /// Its boots so far.
+    /// The number of times that the agent has been started, including failed attempts.
     pub boots: Cell<u64>,
-    /// The agent of the boot that runs.
+    /// The agent. `None` unless the minion is running.
     pub agent: RefCell<Option<AgentHandle>>,
-    /// The switch of the boot that runs.
+    /// The kill switch of the current boot.
     pub switch: RefCell<Rc<Switch>>,
-    /// Its wall clock.
+    /// The machine's wall clock.
     pub wall: WallClock,
-    /// What it remembers.
+    /// The disk with the minion's key, journal and outbox.
     pub disk: SimDisk,
     executions: Executions,
     ca_fingerprint: Fingerprint,
@@ -435,7 +473,10 @@ pub struct Minion {
 }
 
 impl Minion {
-    /// A machine that was never switched on.
+    /// Creates a minion machine that has never booted, with a wall clock that is `wall_skew_micros`
+    /// ahead.
+    ///
+    /// Fails if the host's name is not a valid minion id.
     pub fn new(
         host: Host,
         ca_fingerprint: Fingerprint,
@@ -456,18 +497,21 @@ impl Minion {
         })
     }
 
-    /// The process is gone, and its runtime with it.
+    /// Drops the agent of a crashed minion, and records the end of its running jobs. Call it after
+    /// the machine's runtime is gone.
     pub fn crash(&self, now: Duration) {
         *self.agent.borrow_mut() = None;
         self.executions.end_all(now);
     }
 
-    /// So is its power.
+    /// Discards the minion's unsynced writes, as a power loss at time `now` does.
     pub fn power_off(&self, now: Duration) {
         self.disk.power_off(now);
     }
 
-    /// A bit flips in its journal, or in an outcome that is not committed yet.
+    /// Flips a bit in the minion's journal or in an outcome in its outbox. `file` and `bit` are
+    /// taken modulo the number of files and of bits. Returns `false` if the chosen file is missing
+    /// or empty.
     pub fn rot(&self, file: usize, bit: usize) -> bool {
         let dir = Path::new(MINION_DIR);
         let outcomes = self.disk.list(&outbox(dir)).unwrap_or_default();
@@ -476,13 +520,16 @@ impl Minion {
         self.disk.rot(&files[file % files.len()], bit)
     }
 
-    /// One boot of the minion; it ends by a crash only.
+    /// Runs one boot of the minion, until the simulation crashes the machine.
+    ///
+    /// Fails if the agent does not start although its disk works.
     pub async fn run(self: Rc<Self>) -> Ended {
         let switch = Rc::new(Switch::default());
         *self.switch.borrow_mut() = Rc::clone(&switch);
         switch.run(self.serve(&switch)).await
     }
 
+    /// Starts the minion's agent on simulated I/O, and keeps it running forever.
     async fn serve(&self, switch: &Switch) -> Ended {
         let config = saltern_minion::Config {
             masters: self
@@ -511,7 +558,7 @@ impl Minion {
             let io = io(&self.common, self.host, boot, &self.wall, &self.disk, switch);
             match Agent::start(config.clone(), io, Arc::new(executor)) {
                 Ok(agent) => break agent,
-                // Its service manager starts it again until its disk is well.
+                // Retry until the disk works again, as a service manager would.
                 Err(error) if self.disk.is_refusing() => {
                     tracing::info!(minion = %self.id, %error, "a minion does not start");
                     tokio::time::sleep(MINION_RESTART).await;
@@ -526,13 +573,13 @@ impl Minion {
     }
 }
 
-/// Where a minion keeps outcomes.
+/// Returns the directory in which a minion stores outcomes that are not committed yet.
 fn outbox(data_dir: &Path) -> PathBuf {
     data_dir.join("outbox")
 }
 
-/// Runs jobs in the process, and writes down every start and end where no crash of the minion
-/// reaches it.
+/// An executor that runs jobs in the minion's process and records each start and end in the
+/// history, which survives crashes.
 struct Counting {
     inner: InProcess,
     relay: Arc<OnceLock<saltern_states::masters::Relay>>,
@@ -554,11 +601,14 @@ impl Executor for Counting {
         context: Context,
         ended: UnboundedSender<JobId>,
     ) -> std::io::Result<()> {
-        let run: BoxFuture<'static, Outcome> =
-            match self.relay.get().filter(|_| work.revisions.is_some()) {
-                Some(relay) => Box::pin(crate::lockstep::run(work.clone(), context, relay.clone())),
-                None => self.inner.call(context, work.invocation()),
-            };
+        // A job that names revisions needs the real state engine.
+        let run: BoxFuture<'static, Outcome> = match self.relay.get() {
+            Some(relay) if work.revisions.is_some() => {
+                Box::pin(crate::lockstep::run(work.clone(), context, relay.clone()))
+            }
+            Some(_) | None => self.inner.call(context, work.invocation()),
+        };
+
         let recorded = self.executions.record(work.jid, run);
         self.inner.start_with(work, recorded, ended);
         Ok(())

@@ -1,15 +1,14 @@
-//! The simulated network: what masters and minions say to each other, as whole messages on
-//! simulated connections.
+//! The transports of masters and minions, implemented as messages on simulated connections.
 //!
 //! ```text
-//!   4505  subscriber: capability ▶   ◀ welcome (empty)   ◀ frames …          one bounded queue a subscriber
-//!   4506  messages both ways
-//!   4510  dialler: its id ▶          ◀ the acceptor's id   messages both ways   (stands for TLS: who is there is proven)
+//!   4505 fan-out  subscriber: capability ▶  ◀ empty welcome  ◀ frames … (bounded queue)
+//!   4506 session  messages in both directions
+//!   4510 mesh     dialler's id ▶  ◀ acceptor's id, then messages (the ids replace TLS)
 //! ```
 //!
-//! **Invariants.** A subscriber is registered before it is welcomed: whatever is published after
-//! that reaches it, or its connection ends. A dialler hears who answers before it says anything
-//! else.
+//! **Invariants.** A subscriber is registered before it is welcomed. Every frame that is published
+//! after that reaches it, or else its connection is closed. On the mesh, a dialler checks the
+//! acceptor's id before it sends any other message.
 
 use crate::socket::{
     Connections, MessageReader, MessageWriter, Socket, accept_all, bind_port, closed, connect,
@@ -32,26 +31,27 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio_util::sync::DropGuard;
 
-/// How long a peer may take for the first message of a connection.
+/// The time that a peer has to send the first message of a connection.
 const HELLO_TIMEOUT: Duration = Duration::from_millis(HANDSHAKE_TIMEOUT_MS);
 
-/// Frames queued for one subscriber; above it the subscriber is cut off.
+/// The maximum number of frames queued for one subscriber. A subscriber with a full queue is
+/// disconnected.
 const SUBSCRIBER_FRAMES_MAX: usize = 64;
 
-/// Accepted connections that wait for their owner to take them.
+/// The maximum number of connections that wait for a call to `accept`.
 const BACKLOG_MAX: usize = 256;
 
-/// One host's access to the network.
+/// One simulated host's transport, for minion sessions, the fan-out and the mesh.
 #[derive(Clone)]
 pub struct SimTransport {
-    /// The master that lives on this host, for the mesh.
+    /// The id of the master on this host, which is presented on mesh connections.
     master: Option<MasterId>,
     connections: Connections,
 }
 
 impl SimTransport {
-    /// For the host whose software calls it; `master` names the master that lives there, if one
-    /// does.
+    /// Creates the transport of one host. `master` is the id of the master on that host, if there
+    /// is one. All connections are tracked in `connections`.
     pub fn new(master: Option<MasterId>, connections: Connections) -> Self {
         Self { master, connections }
     }
@@ -61,7 +61,7 @@ impl SimTransport {
     }
 }
 
-/// Hands out what its task has accepted.
+/// A listener that returns the connections which its background task has accepted.
 struct SimListener<T> {
     accepted: mpsc::Receiver<T>,
     address: Address,
@@ -133,7 +133,8 @@ impl Transport for SimTransport {
     }
 }
 
-/// A subscriber's end. The writing half is kept open: dropping it would look like a close.
+/// A subscriber's end of a fan-out connection. It keeps the unused writer, because dropping it
+/// would look like a close to the master.
 struct Subscription {
     reader: MessageReader,
     _writer: MessageWriter,
@@ -146,13 +147,15 @@ impl LinkReceiver for Subscription {
     }
 }
 
-/// Who may subscribe and who has.
+/// A shared handle to the admitted and the connected subscribers of one fan-out.
 #[derive(Clone, Default)]
 struct Subscribers(Arc<Mutex<SubscriberTable>>);
 
 #[derive(Default)]
 struct SubscriberTable {
+    /// The capabilities that may still be used to subscribe, once each.
     admitted: BTreeSet<Capability>,
+    /// The frame queue of each connected subscriber.
     subscribers: BTreeMap<Capability, mpsc::Sender<Bytes>>,
 }
 
@@ -161,7 +164,8 @@ impl Subscribers {
         self.0.lock()
     }
 
-    /// Uses up a capability.
+    /// Registers a subscriber and returns its queue of frames. This consumes `capability`. Returns
+    /// `None` if the capability is not admitted.
     fn enter(&self, capability: Capability) -> Option<mpsc::Receiver<Bytes>> {
         let mut state = self.lock();
         if !state.admitted.remove(&capability) {
@@ -177,7 +181,7 @@ impl Subscribers {
     }
 }
 
-/// A master's fan-out.
+/// A master's simulated fan-out, which publishes each frame to all subscribers.
 struct SimFanout {
     subscribers: Subscribers,
     address: Address,
@@ -186,7 +190,7 @@ struct SimFanout {
 
 impl Fanout for SimFanout {
     fn publish(&self, frame: Bytes) {
-        // A subscriber that does not drain is dropped, and with it its queue, its task and its
+        // Remove any subscriber whose queue is full. That also ends its task and closes its
         // connection.
         self.subscribers
             .lock()
@@ -213,7 +217,8 @@ impl Fanout for SimFanout {
     }
 }
 
-/// One subscriber, from its capability to its end.
+/// Serves one subscriber: checks its capability, then sends it frames until the connection closes
+/// or the subscriber is removed.
 async fn serve_subscriber(socket: Arc<Socket>, from: String, subscribers: Subscribers) {
     let (mut writer, mut reader) = halves(&socket, &from, FANOUT_FRAME_BYTES_MAX);
     let Ok(Ok(hello)) = tokio::time::timeout(HELLO_TIMEOUT, reader.recv()).await else { return };
@@ -221,6 +226,8 @@ async fn serve_subscriber(socket: Arc<Socket>, from: String, subscribers: Subscr
     let Ok(bytes) = <[u8; 16]>::try_from(hello.as_ref()) else { return };
     let capability = Capability(bytes);
     let Some(mut queue) = subscribers.enter(capability) else { return };
+
+    // The first frame is the empty welcome.
     let send = async {
         let mut next = Some(Bytes::new());
         while let Some(frame) = next {
@@ -234,7 +241,8 @@ async fn serve_subscriber(socket: Arc<Socket>, from: String, subscribers: Subscr
     tokio::select! {
         biased;
         () = send => {}
-        // A subscriber says nothing after its capability: this ends when its connection does.
+        // A subscriber sends nothing after its capability, so this completes when the connection
+        // closes.
         _ = reader.recv() => {}
     }
 
@@ -247,12 +255,14 @@ impl MeshTransport for SimTransport {
         let peer = address.to_string();
         let mut link =
             link(&connect(&self.connections, address).await?, &peer, PEER_MESSAGE_BYTES_MAX);
+
+        // Exchange ids, which replaces the TLS handshake.
         link.sender.send(Bytes::copy_from_slice(&self.own_id().to_be_bytes())).await?;
-        let answer = match tokio::time::timeout(HELLO_TIMEOUT, link.receiver.recv()).await {
-            Ok(answer) => answer?,
+        let peer_id = match tokio::time::timeout(HELLO_TIMEOUT, link.receiver.recv()).await {
+            Ok(peer_id) => peer_id?,
             Err(_) => return Err(timed_out(&peer, HELLO_TIMEOUT)),
         };
-        if answer.as_ref() != master.0.to_be_bytes() {
+        if peer_id.as_ref() != master.0.to_be_bytes() {
             let cause = format!("it is not master {master}");
             return Err(TransportError::Protocol { peer, cause });
         }
@@ -262,7 +272,7 @@ impl MeshTransport for SimTransport {
     async fn listen(&self, bind: &Address) -> Result<Box<dyn MeshListener>, TransportError> {
         let listener = bind_port(bind).await?;
         let (sender, accepted) = mpsc::channel(BACKLOG_MAX);
-        let own = self.own_id();
+        let own_id = self.own_id();
         let task = accept_all(listener, self.connections.clone(), move |socket, from| {
             let sender = sender.clone();
             async move {
@@ -272,7 +282,7 @@ impl MeshTransport for SimTransport {
                     return;
                 };
                 let Ok(bytes) = <[u8; 8]>::try_from(hello.as_ref()) else { return };
-                if link.sender.send(Bytes::copy_from_slice(&own.to_be_bytes())).await.is_ok() {
+                if link.sender.send(Bytes::copy_from_slice(&own_id.to_be_bytes())).await.is_ok() {
                     // If the listener is gone, the link is dropped and the connection closes.
                     let _ = sender.send((MasterId(u64::from_be_bytes(bytes)), link)).await;
                 }

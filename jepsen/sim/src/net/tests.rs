@@ -1,4 +1,4 @@
-//! The network as masters and minions use it, between two simulated hosts.
+//! Tests the simulated transports between two hosts, as masters and minions use them.
 
 use super::*;
 use std::future::pending;
@@ -17,7 +17,7 @@ fn any(port: u16) -> Address {
     Address::new("0.0.0.0", port)
 }
 
-/// Runs a server's software and one client's to the client's end.
+/// Runs `server` and `client` on two simulated hosts until the client finishes.
 fn run<S, C>(server: impl Fn() -> S + 'static, client: C)
 where
     S: Future<Output = ()> + 'static,
@@ -93,10 +93,12 @@ fn masters_prove_who_they_are() {
 
 #[test]
 fn a_subscriber_hears_everything_until_it_is_revoked() {
-    let right = Capability([1; 16]);
+    let capability = Capability([1; 16]);
+
+    // The server admits one subscriber, publishes ten frames to it, and then revokes it.
     let server = move || async move {
         let fanout = host(None).fanout(&any(4505)).await.expect("listens");
-        fanout.admit(right);
+        fanout.admit(capability);
         while fanout.subscribers() == 0 {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
@@ -106,11 +108,12 @@ fn a_subscriber_hears_everything_until_it_is_revoked() {
         }
 
         tokio::time::sleep(Duration::from_secs(1)).await;
-        fanout.revoke(right);
+        fanout.revoke(capability);
         assert_eq!(fanout.subscribers(), 0);
         pending::<()>().await;
     };
 
+    // The client can use only the admitted capability, and only once.
     run(server, async move {
         let transport = host(None);
         assert!(
@@ -118,9 +121,9 @@ fn a_subscriber_hears_everything_until_it_is_revoked() {
             "an unknown capability"
         );
 
-        let mut frames = transport.subscribe(&at(4505), right).await.expect("subscribed");
+        let mut frames = transport.subscribe(&at(4505), capability).await.expect("subscribed");
         assert!(
-            transport.subscribe(&at(4505), right).await.is_err(),
+            transport.subscribe(&at(4505), capability).await.is_err(),
             "it is good for one connection"
         );
         for number in 0..10 {
@@ -133,14 +136,15 @@ fn a_subscriber_hears_everything_until_it_is_revoked() {
 
 #[test]
 fn a_subscriber_that_does_not_drain_is_cut_off() {
-    let right = Capability([1; 16]);
+    let capability = Capability([1; 16]);
     let server = move || async move {
         let fanout = host(None).fanout(&any(4505)).await.expect("listens");
-        fanout.admit(right);
+        fanout.admit(capability);
         while fanout.subscribers() == 0 {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
 
+        // Publish more frames than the queue holds, without yielding to the subscriber's task.
         for _ in 0..1_000 {
             fanout.publish(Bytes::from_static(b"frame"));
         }
@@ -150,12 +154,12 @@ fn a_subscriber_that_does_not_drain_is_cut_off() {
     };
 
     run(server, async move {
-        let mut frames = host(None).subscribe(&at(4505), right).await.expect("subscribed");
-        let mut heard = 0;
+        let mut frames = host(None).subscribe(&at(4505), capability).await.expect("subscribed");
+        let mut received = 0;
         while frames.recv().await.is_ok() {
-            heard += 1;
+            received += 1;
         }
-        assert!(heard < 1_000, "{heard}");
+        assert!(received < 1_000, "{received}");
     });
 }
 
@@ -186,14 +190,15 @@ fn a_killed_machine_closes_every_connection() {
             links.push(listener.accept().await.expect("a link"));
         }
 
-        let mut ends: futures::stream::FuturesUnordered<_> = links
+        // The server sees each of the 20 connections close.
+        let mut first_reads: futures::stream::FuturesUnordered<_> = links
             .iter_mut()
             .enumerate()
-            .map(|(at, link)| async move { (at, link.receiver.recv().await.is_err()) })
+            .map(|(index, link)| async move { (index, link.receiver.recv().await.is_err()) })
             .collect();
-        while let Some((at, is_closed)) = futures::StreamExt::next(&mut ends).await {
+        while let Some((index, is_closed)) = futures::StreamExt::next(&mut first_reads).await {
             assert!(is_closed);
-            closed.push(at);
+            closed.push(index);
         }
 
         assert_eq!(closed.len(), 20);
@@ -207,6 +212,7 @@ fn a_killed_machine_closes_every_connection() {
             links.push(Transport::dial(&transport, &at(4506)).await.expect("a link"));
         }
 
+        // Closing all connections, as a kill does, also breaks the client's own links.
         connections.close_all();
         for link in &mut links {
             assert!(link.receiver.recv().await.is_err(), "its machine is gone");

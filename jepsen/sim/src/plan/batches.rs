@@ -5,22 +5,26 @@ use rand::RngExt;
 use saltern_wire::batch::TURN_CLOSES_MS;
 use std::time::Duration;
 
-/// Faults in one round: the cut, a dead leader, and two restarts of agents.
+/// The number of faults in one round: a one-way cut, a killed leader, and two restarts of agents.
 const FAULTS_PER_ROUND: usize = 4;
 
 impl Draft {
+    /// Schedules rounds in which one minion is cut off from all masters, in one direction, for
+    /// longer than its slot in a batch is reserved. Each round also kills the leader and restarts
+    /// two agents.
     pub(super) fn batches(&mut self, faults: usize) {
         for round in 0..faults.div_ceil(FAULTS_PER_ROUND) {
             self.wait(200..1_000);
             let minion = Host::Minion(self.minion());
-            let mended = self.now + self.millis(TURN_CLOSES_MS + 2_000..TURN_CLOSES_MS + 5_000);
+            let healed_at = self.now + self.millis(TURN_CLOSES_MS + 2_000..TURN_CLOSES_MS + 5_000);
 
-            // Even rounds lose the minion's claims. Odd rounds lose the answers to them.
+            // Even rounds drop the minion's claims of its slot. Odd rounds drop the masters'
+            // replies.
             for master in self.shape.masters() {
                 let (from, to) =
                     if round.is_multiple_of(2) { (minion, master) } else { (master, minion) };
                 self.push(self.now, Act::CutOneWay(from, to));
-                self.push(mended, Act::Mend(from, to));
+                self.push(healed_at, Act::Mend(from, to));
             }
 
             self.wait(2_000..6_000);
@@ -29,7 +33,7 @@ impl Draft {
 
             // The first restart finds unanswered claims in the journal. The second one hits any
             // minion at any step.
-            self.now = mended;
+            self.now = healed_at;
             self.restart(minion);
             self.wait(500..2_000);
             let any = Host::Minion(self.minion());
@@ -37,6 +41,7 @@ impl Draft {
         }
     }
 
+    /// Kills `minion` now and starts it 200 ms later.
     fn restart(&mut self, minion: Host) {
         self.push(self.now, Act::Kill(minion));
         self.now += Duration::from_millis(200);

@@ -1,12 +1,12 @@
-//! Short fault sequences that broke other systems, repeated. Each plan has one sort of fault, so a
-//! finding points to its cause.
+//! Plans that repeat a short fault sequence which has broken other systems. Each plan has only one
+//! kind of fault, so a violation points to its cause.
 
 use super::{Act, Draft, Host, Subject};
 use rand::RngExt;
 use std::time::Duration;
 
 impl Draft {
-    /// All masters lose power under load and come back one by one, over and over.
+    /// Schedules repeated power cuts of all masters, after which they restart one by one.
     pub(super) fn power(&mut self, faults: usize) {
         for _ in 0..faults.div_ceil(3) {
             self.now = self.now.max(self.busy.get(&Subject::Masters).copied().unwrap_or_default());
@@ -15,14 +15,16 @@ impl Draft {
         }
     }
 
-    /// Two masters do not hear each other, and the third is killed over and over, and as soon as it
-    /// has given its vote to one of them: back again, it must not follow the other one as if it had
-    /// not.
+    /// Schedules rounds that test whether a master remembers its vote.
+    ///
+    /// Two masters are cut off from each other. The third is killed repeatedly, and also as soon as
+    /// it has voted for one of them. After its restart it must not follow the other one as if it
+    /// had never voted.
     pub(super) fn elections(&mut self, faults: usize) {
         for _ in 0..faults.div_ceil(4) {
             self.wait(1_000..2_000);
             let voter = self.rng.random_range(0..3_u8);
-            let [voter, a, b] = [0, 1, 2].map(|place| Host::Master((voter + place) % 3 + 1));
+            let [voter, a, b] = [0, 1, 2].map(|offset| Host::Master((voter + offset) % 3 + 1));
             self.push(self.now, Act::Cut(a, b));
             self.push(self.now, Act::KillVoter(voter, 3_000));
             let mut at = self.now + self.millis(100..400);
@@ -37,19 +39,20 @@ impl Draft {
         }
     }
 
-    /// The master that votes for a new leader loses power at once, and hears of the old one before
-    /// it hears of the new one.
+    /// Schedules rounds in which the master that votes for a new leader loses power at once. After
+    /// its restart it reaches the old leader before the new one.
     pub(super) fn votes(&mut self, faults: usize) {
         for _ in 0..faults.div_ceil(4) {
             self.wait(1_000..2_000);
             self.push(self.now, Act::Trigger);
-            // An election, and twice the time in which one of the two leaders acknowledges
-            // something.
+            // Allow time for an election, and twice the time that one of the two leaders needs to
+            // acknowledge a write.
             self.now += Duration::from_millis(9_000);
         }
     }
 
-    /// The leader is killed, or cut off from the other masters while minions still hear it.
+    /// Schedules faults that kill the leader, or cut it off from the other masters but not from its
+    /// minions.
     pub(super) fn leaders(&mut self, faults: usize) {
         for _ in 0..faults {
             self.wait(300..1_500);
@@ -61,8 +64,8 @@ impl Draft {
         }
     }
 
-    /// A key is rejected while its minion is attached, and the masters that have to end its
-    /// sessions are struck over and over.
+    /// Schedules the rejection of an attached minion's key. Repeated leader faults follow, while
+    /// the masters have to close the minion's sessions.
     pub(super) fn revocations(&mut self, faults: usize) {
         if let Some(minion) = self.shape.stranger() {
             self.push(self.now, Act::Reject(minion));
@@ -70,7 +73,7 @@ impl Draft {
         self.leaders(faults);
     }
 
-    /// Minions lose power in the middle of jobs, often.
+    /// Schedules frequent power losses of minions, so that they hit running jobs.
     pub(super) fn minion_power(&mut self, faults: usize) {
         for _ in 0..faults * 2 {
             self.wait(50..500);
@@ -81,7 +84,8 @@ impl Draft {
         }
     }
 
-    /// Clocks step, those of minions most of all.
+    /// Schedules jumps of wall clocks by up to a minute, mostly on minions. At the end, one master
+    /// is restarted.
     pub(super) fn clocks(&mut self, faults: usize) {
         for _ in 0..faults {
             self.wait(300..1_500);
@@ -97,8 +101,8 @@ impl Draft {
         self.push(self.now + Duration::from_secs(1), Act::Start(host));
     }
 
-    /// A master is down until the others have purged what it lacks, is sent a snapshot, and loses
-    /// power soon after.
+    /// Schedules rounds in which a master stays down until the others have purged the log entries
+    /// that it lacks. It then receives a snapshot, and loses power soon after.
     pub(super) fn snapshots(&mut self, faults: usize) {
         for _ in 0..faults.div_ceil(4) {
             self.wait(300..900);
@@ -114,16 +118,21 @@ impl Draft {
         }
     }
 
-    /// A master is put back to a copy of twelve seconds ago. A second one remembers what it
-    /// acknowledged since; the third is there, or goes away, or has missed all that and may take
-    /// itself for the leader still.
+    /// Schedules rounds in which one master is rolled back to a twelve-second-old copy of its disk.
+    ///
+    /// A second master still has the entries that the first acknowledged since the copy. The third
+    /// stays up, or goes down, or has missed those entries and may still consider itself the
+    /// leader.
     pub(super) fn rollbacks(&mut self, faults: usize) {
         for _ in 0..faults.div_ceil(4) {
             self.wait(500..1_500);
             let first = self.rng.random_range(0..3_u8);
             let [copied, second, third] =
-                [0, 1, 2].map(|place| Host::Master((first + place) % 3 + 1));
-            let (at_copy, at_return, later) = match self.rng.random_range(0..5_u8) {
+                [0, 1, 2].map(|offset| Host::Master((first + offset) % 3 + 1));
+
+            // Choose what happens to the other masters when the copy is made, when the rolled-back
+            // master restarts, and a few seconds after that.
+            let (at_copy, at_restart, after_restart) = match self.rng.random_range(0..5_u8) {
                 0 => (vec![], vec![], vec![]),
                 1 => (vec![], vec![Act::Kill(third)], vec![Act::Start(third)]),
                 2 => (
@@ -144,25 +153,28 @@ impl Draft {
             self.push(self.now, Act::Kill(copied));
             self.push(self.now, Act::PutBack(copied));
 
-            // Long enough for an election: the master that goes away must not be the only one that
-            // remembers.
+            // Wait long enough for an election, so that the master that goes down next is not the
+            // only one with the acknowledged entries.
             self.wait(1_500..2_000);
-            at_return.into_iter().for_each(|act| self.push(self.now, act));
+            at_restart.into_iter().for_each(|act| self.push(self.now, act));
             self.push(self.now, Act::Start(copied));
             self.wait(3_000..4_000);
-            later.into_iter().for_each(|act| self.push(self.now, act));
+            after_restart.into_iter().for_each(|act| self.push(self.now, act));
             self.now += Duration::from_secs(2);
         }
     }
 
-    /// One master lags, another one acknowledges without it and then has its disk damaged, the
-    /// third dies: the first two must not agree on less than was acknowledged.
+    /// Schedules rounds that test whether acknowledged entries survive a damaged disk.
+    ///
+    /// One master lags while the other two commit entries. Then `damage` hits the disk of one of
+    /// those two, and the other loses power. The lagging and the damaged master must not form a
+    /// majority that drops the entries.
     pub(super) fn usurpers(&mut self, faults: usize, damage: fn(Host) -> Act) {
         for _ in 0..faults.div_ceil(4) {
             self.wait(1_500..2_500);
             let lagging = self.rng.random_range(0..3_u8);
             let [lagging, damaged, dying] =
-                [0, 1, 2].map(|place| Host::Master((lagging + place) % 3 + 1));
+                [0, 1, 2].map(|offset| Host::Master((lagging + offset) % 3 + 1));
             for other in [damaged, dying] {
                 self.push(self.now, Act::Cut(lagging, other));
             }
@@ -179,7 +191,7 @@ impl Draft {
             self.wait(2_000..3_500);
             self.push(self.now, Act::Start(dying));
 
-            // It takes that long until it votes under its fresh id.
+            // The damaged master needs this long until it votes under its new id.
             self.now += Duration::from_secs(4);
         }
     }

@@ -1,11 +1,12 @@
-//! The plan `classic`: kills, power cuts and broken links. Seeds that found something are kept, so
-//! what is drawn, and in which order, stays as it is.
+//! The plan `classic`: kills, power cuts and broken links. Stored regression seeds depend on it, so
+//! do not change which random numbers it draws, or their order.
 
 use super::{Act, Draft, Host, Subject};
 use rand::RngExt;
 use std::time::Duration;
 
 impl Draft {
+    /// Schedules `faults` basic faults. The one in the middle is a power cut of all masters.
     pub(super) fn classic(&mut self, faults: usize) {
         for number in 0..faults {
             self.now += Duration::from_millis(self.rng.random_range(100..1_200));
@@ -17,7 +18,8 @@ impl Draft {
         }
     }
 
-    /// One ordinary fault.
+    /// Schedules one basic fault: a master or a minion goes down, or a link breaks between two
+    /// masters or between a master and a minion.
     pub(super) fn ordinary(&mut self) {
         match self.rng.random_range(0..10_u8) {
             0..=2 => {
@@ -52,6 +54,7 @@ impl Draft {
         }
     }
 
+    /// Schedules a cut, a stall or a one-way cut of the link between `a` and `b`, and its healing.
     fn link(&mut self, a: Host, b: Host) {
         let (begin, end) = self.hold(Subject::Link(a.min(b), a.max(b)), 6_000);
         let act = match self.rng.random_range(0..4_u8) {
@@ -63,7 +66,7 @@ impl Draft {
         self.push(end, Act::Mend(a, b));
     }
 
-    /// All masters lose power at one moment and come back one by one.
+    /// Schedules a simultaneous power loss of all masters, which then restart one by one.
     pub(super) fn power_cut(&mut self) {
         let begin = self.now.max(self.busy.get(&Subject::Masters).copied().unwrap_or_default());
         let mut last = begin;

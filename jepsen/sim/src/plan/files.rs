@@ -1,13 +1,15 @@
-//! The plan `files`: what goes wrong with masters and their repositories while operators push.
+//! The plan `files`: faults of masters and their repositories while operators push files.
 
 use super::{Act, Draft, Host};
 use rand::RngExt;
 use std::time::Duration;
 
-/// How long a master may take to have every revision again; no other disk is lost meanwhile.
+/// The time that a master gets to fetch all revisions again. No other disk is lost meanwhile.
 const REPAIR: Duration = Duration::from_secs(8);
 
 impl Draft {
+    /// Schedules `faults` faults, including lost and corrupted repositories and replaced masters.
+    /// The one in the middle is a power cut of all masters.
     pub(super) fn files(&mut self, faults: usize) {
         let mut replaced = 0;
         for number in 0..faults {
@@ -29,7 +31,8 @@ impl Draft {
         }
     }
 
-    /// Nothing reaches a master or leaves it for a while, and then everything does.
+    /// Stalls all links between `host` and the other masters for a while. The held-back messages
+    /// are delivered afterwards.
     fn freeze(&mut self, host: Host) {
         self.await_mending();
         let end = self.now + self.millis(500..5_000);
@@ -40,14 +43,16 @@ impl Draft {
         self.now = end;
     }
 
-    /// Acts that cost a copy of every revision, right after the other faults were mended: some
-    /// master may still lag.
-    fn alone(&mut self, acts: &[Act]) {
+    /// Schedules `actions` that destroy one master's copy of the revisions, with no other fault at
+    /// the same time. They run right after earlier faults have healed, so some master may still
+    /// lag.
+    fn alone(&mut self, actions: &[Act]) {
         self.await_mending();
-        acts.iter().for_each(|act| self.push(self.now, *act));
+        actions.iter().for_each(|act| self.push(self.now, *act));
         self.now += REPAIR;
     }
 
+    /// Advances the plan's time until all reserved faults have ended.
     fn await_mending(&mut self) {
         self.now = self.busy.values().copied().fold(self.now, Duration::max);
     }

@@ -1,15 +1,18 @@
-//! What goes wrong, and when: drawn from the seed before the simulation begins. Pure.
+//! Generates the schedule of faults from the seed, before the simulation starts. This module is
+//! pure.
 //!
-//! * [`classic`] kills, cuts and stalls three masters and four minions; [`wide`] does more to a
-//!   cluster of any shape; [`full`] does all of that, upgrades masters, replaces them, and has the
-//!   disks of minions fail; [`choreography`] repeats one short sequence that broke other systems.
+//! - [`classic`] kills processes and cuts or stalls links, in a cluster of three masters and four
+//!   minions.
+//! - [`wide`] has more kinds of faults, in a cluster of any shape.
+//! - [`full`] adds upgrades and replacements of masters, and failing minion disks.
+//! - [`choreography`] repeats short fault sequences that have broken other systems.
 //!
-//! Seeds that found something are kept for ever, and mean what they meant: what a sort of plan
-//! draws, and in which order, stays as it is. New faults come with a new sort, or into the newest
-//! one while no seed of it is kept.
+//! Seeds that found a bug are stored as regression tests, so they must keep producing the same
+//! plan. Do not change which random numbers an existing kind of plan draws, or their order. Put new
+//! faults into a new kind of plan, or into the newest kind while none of its seeds is stored.
 //!
 //! **Invariants.** At most one master is down at a time, except when all lose power together. A
-//! link has at most one fault at a time. Everything is mended by the end of the plan.
+//! link has at most one fault at a time. Every fault is healed by the end of the plan.
 
 mod batches;
 mod choreography;
@@ -27,28 +30,29 @@ use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
-/// Faults of a plan unless the caller asks for another number.
+/// The default number of faults in a plan.
 pub const FAULTS_DEFAULT: usize = 16;
 
-/// Keeps the plan's random numbers apart from others of the same seed.
+/// The ChaCha stream of the plan, which makes its random numbers independent of other uses of the
+/// seed.
 const STREAM: u64 = 1;
 
-/// One simulated machine.
+/// The name of a simulated machine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Host {
-    /// A master, from 1.
+    /// The master with this number, counted from 1.
     Master(u8),
-    /// A minion, from 1.
+    /// The minion with this number, counted from 1.
     Minion(u8),
 }
 
 impl Host {
-    /// The name by which others dial it.
+    /// Returns the host name by which other machines dial this one.
     pub fn name(self) -> String {
         self.to_string()
     }
 
-    /// A number that no other machine has.
+    /// Returns a number that is unique among masters and minions.
     pub fn number(self) -> u64 {
         match self {
             Self::Master(number) => u64::from(number),
@@ -66,52 +70,53 @@ impl fmt::Display for Host {
     }
 }
 
-/// Which sort of plan.
+/// The kind of fault plan. It also determines the shape of the cluster.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Nemesis {
     /// Kills, power cuts and broken links, on three masters and four minions.
     #[default]
     Classic,
-    /// Everything, on any shape.
+    /// Most kinds of faults, in a cluster of random shape.
     Wide,
-    /// All masters lose power, over and over.
+    /// All masters lose power, repeatedly.
     Power,
-    /// A master that votes is killed at once, comes back at once, and is asked by the other one.
+    /// A master is killed right after it has voted. It restarts at once, and the other candidate
+    /// then contacts it.
     Elections,
-    /// A master that has just voted loses power, and hears of the old leader before it hears of the
-    /// new one.
+    /// A master loses power right after it has voted. After its restart it reaches the old leader
+    /// before the new one.
     Votes,
-    /// The leader is killed, or cut off with its minions.
+    /// The leader is killed, or cut off from the other masters together with its minions.
     Leaders,
     /// Minions lose power.
     Minions,
-    /// Clocks step.
+    /// Wall clocks jump.
     Clocks,
-    /// Masters are away until they need a snapshot, and lose power when they have it.
+    /// A master stays down until it needs a snapshot, and loses power soon after receiving it.
     Snapshots,
-    /// A bit flips in the log of one master while another one lags, and the third dies.
+    /// A bit flips in the log of one master while a second one lags and the third dies.
     Rot,
-    /// The same, but the disk is empty.
+    /// One master's disk is erased while a second one lags and the third dies.
     Wipe,
-    /// An operator rejects the key of a minion that was welcome, and the leader is killed or cut
-    /// off.
+    /// An operator rejects the key of an accepted minion, and the leader is killed or cut off.
     Revocations,
-    /// All that `wide` does, rolling upgrades, masters that leave and join, and disks of minions
-    /// that fail.
+    /// The faults of `Wide`, plus rolling upgrades, masters that leave and join, and failing minion
+    /// disks.
     Full,
-    /// A master is put back to an older copy of its disk, with and without another one away.
+    /// A master is rolled back to an older copy of its disk, sometimes while another master is
+    /// down.
     Rollback,
     /// Operators push files while masters fail, are replaced, and lose their repositories.
     Files,
-    /// Minions run states under the same faults, while files and pillar move on.
+    /// Minions run states under the faults of `Files`, while new files and pillar are pushed.
     Runs,
-    /// Minions are cut off in one direction for longer than a slot in a batch is kept, while
-    /// leaders and agents are killed.
+    /// Minions are cut off in one direction for longer than their slot in a batch is reserved,
+    /// while leaders and agents are killed.
     Batches,
 }
 
 impl Nemesis {
-    /// All of them and their names.
+    /// Every nemesis, with its name on the command line.
     pub const ALL: [(Self, &'static str); 17] = [
         (Self::Classic, "classic"),
         (Self::Wide, "wide"),
@@ -140,9 +145,12 @@ impl fmt::Display for Nemesis {
     }
 }
 
-/// Why a text names no nemesis.
+/// The error for a name that matches no nemesis.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is no nemesis: take one of {all}", all = Nemesis::ALL.map(|(_, name)| name).join(", "))]
+#[error(
+    "{0:?} is no nemesis: take one of {all}",
+    all = Nemesis::ALL.map(|(_, name)| name).join(", ")
+)]
 pub struct UnknownNemesis(String);
 
 impl FromStr for Nemesis {
@@ -154,77 +162,77 @@ impl FromStr for Nemesis {
     }
 }
 
-/// One thing that the nemesis does.
+/// One action of the nemesis: a fault, the healing of a fault, or an operator's command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Act {
-    /// The process is killed: what it had not synced is gone, and the kernel closes its
-    /// connections.
+    /// Kills the process. Unsynced writes are lost, and the kernel closes its connections.
     Kill(Host),
-    /// The machine loses power: what was not synced is gone, and its peers are not told.
+    /// Cuts the machine's power. Unsynced writes are lost, and its peers are not notified.
     PowerOff(Host),
-    /// The software starts again.
+    /// Starts a machine that is down.
     Start(Host),
-    /// What is sent between the two is lost, both ways.
+    /// Drops all messages between the two hosts, in both directions.
     Cut(Host, Host),
-    /// What is sent between the two waits, both ways.
+    /// Holds back all messages between the two hosts, in both directions, until the link is healed.
     Stall(Host, Host),
-    /// What the first sends to the second is lost.
+    /// Drops all messages from the first host to the second.
     CutOneWay(Host, Host),
-    /// What is sent between the two takes up to so many milliseconds.
+    /// Delays messages between the two hosts by up to this many milliseconds.
     Slow(Host, Host, u16),
-    /// The link between the two is whole again; what waited goes on.
+    /// Heals the link between the two hosts. Messages that were held back are delivered.
     Mend(Host, Host),
-    /// The process of the current leader is killed, and starts again after so many milliseconds.
+    /// Kills the current leader, and restarts it after this many milliseconds.
     KillLeader(u16),
-    /// For so many milliseconds, this master is killed whenever it has voted and knows of no leader
-    /// yet, and starts at once.
+    /// For this many milliseconds, kills and at once restarts this master whenever it has voted and
+    /// has no leader yet.
     KillVoter(Host, u16),
-    /// The current leader is cut off from all other masters, not from its minions, for so many
+    /// Cuts the current leader off from the other masters, but not from its minions, for this many
     /// milliseconds.
     CutLeader(u16),
-    /// The leader is cut off, and the master that votes for a successor loses power at once: see
-    /// `crate::world::trigger`.
+    /// Cuts off the leader, and then cuts the power of the master that votes for a successor. See
+    /// `crate::world::vote_trap`.
     Trigger,
-    /// A bit flips on the disk of a machine that is down: in a master's log, which brings it back
-    /// under a fresh id, or in what a minion remembers.
+    /// Flips a bit on the disk of a machine that is down. On a master it hits the log, and the
+    /// master rejoins under a new id. On a minion it hits the journal or the outbox.
     Rot(Host),
-    /// The disk of a machine that is down is empty, but for who it was. Its master comes back under
-    /// a fresh id.
+    /// Erases the disk of a master that is down, except for its credentials. The master rejoins
+    /// under a new id.
     Wipe(Host),
-    /// The disk fails: no write and no sync works until the master, which ends of it, starts again;
-    /// a minion's until it is mended.
+    /// Makes all writes and syncs fail with an I/O error. A master exits because of it, and its
+    /// disk works again after the restart. A minion's disk fails until it is healed.
     FailDisk(Host),
-    /// The disk is full: the same.
+    /// Makes all writes and syncs fail because the disk is full. It ends in the same way as
+    /// `FailDisk`.
     FillDisk(Host),
-    /// The wall clock steps by so many milliseconds.
+    /// Makes the wall clock jump by this many milliseconds.
     StepClock(Host, i32),
-    /// The wall clock gains so many parts per thousand from now on.
+    /// Makes the wall clock gain this many parts per thousand from now on.
     DriftClock(Host, i16),
-    /// An operator has another master lead.
+    /// An operator transfers leadership to another master.
     HandOver,
     /// An operator rejects the key of a minion.
     Reject(Host),
     /// An operator drains a master.
     Drain(Host),
-    /// And has it take minions again.
+    /// An operator lets a drained master accept minions again.
     Undrain(Host),
-    /// An operator has a master vote no more.
+    /// An operator demotes a voting master to a learner.
     Demote(Host),
-    /// And vote again.
+    /// An operator promotes a learner to a voter.
     Promote(Host),
-    /// The disk of a minion takes writes again.
+    /// Makes a minion's disk accept writes again.
     MendDisk(Host),
-    /// A machine that is down gets the newest version of the master.
+    /// Installs the newest version on a master that is down.
     Upgrade(Host),
-    /// An operator removes a master. When it has ended of it, it joins as a new one.
+    /// An operator removes a master. After it has exited, its machine joins as a new master.
     Remove(Host),
-    /// An operator copies what is durable of a master's log, tables and snapshots.
+    /// An operator copies the durable part of a master's log, tables and snapshots.
     CopyDisk(Host),
-    /// An operator puts that copy back while the machine is down.
+    /// An operator restores the copy from `CopyDisk` while the master is down.
     PutBack(Host),
-    /// A master's repositories vanish while it runs.
+    /// Erases the repositories of a running master.
     LoseFiles(Host),
-    /// An object in the repository of a master that is down is damaged.
+    /// Corrupts an object in the repository of a master that is down.
     RotFiles(Host),
 }
 
@@ -266,96 +274,104 @@ impl fmt::Display for Act {
     }
 }
 
-/// A fault and when it is made, counted from the beginning of the phase of faults.
+/// One scheduled action of a fault plan.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Step {
-    /// When.
+    /// The time of the action, counted from the start of the phase of faults.
     pub at: Duration,
-    /// What.
+    /// The action to perform.
     pub act: Act,
 }
 
-/// Everything that the seed decides about faults.
+/// The faults of one simulation run, as determined by its seed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Plan {
-    /// What is done, by time.
+    /// The scheduled actions, sorted by time.
     pub steps: Vec<Step>,
-    /// How far each machine's wall clock is ahead at the beginning, in microseconds.
+    /// The initial offset of each machine's wall clock, in microseconds. Positive means ahead.
     pub wall_skew_micros: BTreeMap<Host, i64>,
 }
 
 impl Plan {
-    /// The plan of a seed with so many faults.
+    /// Generates the plan for `seed`, with about `faults` faults of the kind `nemesis`, for a
+    /// cluster of the given `shape`.
     pub fn new(nemesis: Nemesis, shape: &Shape, seed: u64, faults: usize) -> Self {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
         rng.set_stream(STREAM);
         let wall_skew_micros = shape.hosts().map(|host| (host, skew(&mut rng))).collect();
 
         let shape = shape.clone();
-        let mut draft =
+        let mut builder =
             Draft { rng, shape, now: Duration::ZERO, busy: BTreeMap::new(), steps: Vec::new() };
         match nemesis {
-            Nemesis::Classic => draft.classic(faults),
-            Nemesis::Wide => draft.wide(faults),
-            Nemesis::Power => draft.power(faults),
-            Nemesis::Elections => draft.elections(faults),
-            Nemesis::Votes => draft.votes(faults),
-            Nemesis::Leaders => draft.leaders(faults),
-            Nemesis::Minions => draft.minion_power(faults),
-            Nemesis::Clocks => draft.clocks(faults),
-            Nemesis::Snapshots => draft.snapshots(faults),
-            Nemesis::Rot => draft.usurpers(faults, Act::Rot),
-            Nemesis::Wipe => draft.usurpers(faults, Act::Wipe),
-            Nemesis::Revocations => draft.revocations(faults),
-            Nemesis::Full => draft.full(faults),
-            Nemesis::Rollback => draft.rollbacks(faults),
-            Nemesis::Files | Nemesis::Runs => draft.files(faults),
-            Nemesis::Batches => draft.batches(faults),
+            Nemesis::Classic => builder.classic(faults),
+            Nemesis::Wide => builder.wide(faults),
+            Nemesis::Power => builder.power(faults),
+            Nemesis::Elections => builder.elections(faults),
+            Nemesis::Votes => builder.votes(faults),
+            Nemesis::Leaders => builder.leaders(faults),
+            Nemesis::Minions => builder.minion_power(faults),
+            Nemesis::Clocks => builder.clocks(faults),
+            Nemesis::Snapshots => builder.snapshots(faults),
+            Nemesis::Rot => builder.usurpers(faults, Act::Rot),
+            Nemesis::Wipe => builder.usurpers(faults, Act::Wipe),
+            Nemesis::Revocations => builder.revocations(faults),
+            Nemesis::Full => builder.full(faults),
+            Nemesis::Rollback => builder.rollbacks(faults),
+            Nemesis::Files | Nemesis::Runs => builder.files(faults),
+            Nemesis::Batches => builder.batches(faults),
         }
 
-        let mut steps = draft.steps;
+        let mut steps = builder.steps;
 
-        // Stable: what happens at one moment happens as it was drawn, but for the classic plans,
-        // whose seeds are kept.
-        match nemesis {
-            Nemesis::Classic => steps.sort(),
-            _ => steps.sort_by_key(|step| step.at),
+        // The stable sort keeps simultaneous actions in the order in which they were generated.
+        // Classic plans sort them by action instead, which their stored seeds depend on.
+        if nemesis == Nemesis::Classic {
+            steps.sort();
+        } else {
+            steps.sort_by_key(|step| step.at);
         }
 
         Self { steps, wall_skew_micros }
     }
 
-    /// Whether an operator rejects the key of this minion on the way: until then it is welcome.
+    /// Returns whether the plan rejects the key of `minion` during the run. Such a minion is
+    /// accepted until then.
     pub fn rejects(&self, minion: Host) -> bool {
         self.steps.iter().any(|step| step.act == Act::Reject(minion))
     }
 
-    /// When the last step is done.
+    /// Returns the time of the last step, or zero if the plan is empty.
     pub fn end(&self) -> Duration {
         self.steps.last().map_or(Duration::ZERO, |step| step.at)
     }
 }
 
-/// Mostly within half a second; one machine in eight is hours off.
+/// Draws the initial offset of a wall clock, in microseconds. Most are within half a second, but
+/// one in eight may be hours off.
 fn skew(rng: &mut ChaCha8Rng) -> i64 {
     let micros = rng.random_range(-500_000..500_000);
     if rng.random_bool(0.125) { micros * 20_000 } else { micros }
 }
 
-/// Something that has one fault at a time.
+/// A part of the cluster that may have only one fault at a time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Subject {
+    /// All masters together, because only one of them may be down at a time.
     Masters,
     Minion(u8),
     Link(Host, Host),
+    /// The roles of the masters, which operators change.
     Members,
 }
 
+/// The state of a fault plan while it is being generated.
 struct Draft {
     rng: ChaCha8Rng,
     shape: Shape,
+    /// The time in the plan at which the next fault is scheduled.
     now: Duration,
-    /// Until when each subject has a fault.
+    /// The time until which each target already has a fault.
     busy: BTreeMap<Subject, Duration>,
     steps: Vec<Step>,
 }
@@ -365,6 +381,7 @@ impl Draft {
         Host::Master(self.rng.random_range(1..=self.shape.masters))
     }
 
+    /// Returns the number of a random minion, counted from 1.
     fn minion(&mut self) -> u8 {
         self.rng.random_range(1..=self.shape.minions)
     }
@@ -373,18 +390,18 @@ impl Draft {
         Duration::from_millis(self.rng.random_range(range))
     }
 
-    /// Lets so much time pass.
+    /// Advances the plan's time by a random number of milliseconds in `range`.
     fn wait(&mut self, range: std::ops::Range<u64>) {
         let time = self.millis(range);
         self.now += time;
     }
 
-    /// Waits until `subject` has no fault, and gives it one for a while of up to `ms_max`. Says
-    /// from when until when.
-    fn hold(&mut self, subject: Subject, ms_max: u64) -> (Duration, Duration) {
-        let begin = self.now.max(self.busy.get(&subject).copied().unwrap_or_default());
+    /// Reserves `target` for a fault of a random length from 200 to `ms_max` milliseconds, starting
+    /// as soon as the target is free. Returns the fault's start and end.
+    fn hold(&mut self, target: Subject, ms_max: u64) -> (Duration, Duration) {
+        let begin = self.now.max(self.busy.get(&target).copied().unwrap_or_default());
         let end = begin + Duration::from_millis(self.rng.random_range(200..ms_max));
-        self.busy.insert(subject, end + Duration::from_millis(1));
+        self.busy.insert(target, end + Duration::from_millis(1));
         (begin, end)
     }
 
@@ -392,6 +409,7 @@ impl Draft {
         self.steps.push(Step { at, act });
     }
 
+    /// Returns an action that takes `host` down: a kill (60 %) or a power loss.
     fn down(&mut self, host: Host) -> Act {
         if self.rng.random_bool(0.6) { Act::Kill(host) } else { Act::PowerOff(host) }
     }

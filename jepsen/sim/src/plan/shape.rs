@@ -1,9 +1,9 @@
-//! What a simulated cluster is like: how many machines, how far apart, what they keep, what is
-//! asked of them. Pure.
+//! The shape of a simulated cluster: its size, latency, log retention and workload. This module is
+//! pure.
 //!
-//! **Invariants.** The same seed gives the same shape. Small clusters come up far more often than
-//! large ones: most faults need three masters and a handful of minions, and cost a tenth of the
-//! time there.
+//! **Invariants.** The same seed gives the same shape. Small clusters are far more common than
+//! large ones, because most bugs need only three masters and a few minions, and such a run takes a
+//! tenth of the time.
 
 use crate::plan::{Host, Nemesis};
 use rand::seq::IndexedRandom;
@@ -14,63 +14,65 @@ use saltern_wire::profile::Profile;
 use std::fmt;
 use std::time::Duration;
 
-/// Keeps the shape's random numbers apart from others of the same seed.
+/// The ChaCha stream of the shape, which makes its random numbers independent of other uses of the
+/// seed.
 const STREAM: u64 = 1_000;
 
-/// And those for what only [`Nemesis::Full`] has, which must not move the others.
+/// The ChaCha stream for the settings that only [`Nemesis::Full`] has. It is separate so that
+/// drawing them does not change the other settings.
 const STREAM_OF_FULL: u64 = 1_001;
 
-/// Simulated time of one step in a small cluster. turmoil counts in milliseconds.
+/// The simulated duration of one step in a small cluster. turmoil counts in milliseconds.
 const STEP: Duration = Duration::from_millis(1);
 
-/// For every so many machines a step is that much longer: it looks at each pair of them, and a
-/// large cluster would take minutes.
+/// The number of machines for which a step grows by another [`STEP`]. Each step visits every pair
+/// of machines, so a large cluster would take minutes with short steps.
 const STEP_MACHINES: usize = 16;
 
-/// A simulated cluster.
+/// The size, configuration and workload of a simulated cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Shape {
-    /// Masters; above five the others are learners.
+    /// The number of masters. At most five vote, and the others are learners.
     pub masters: u8,
-    /// Minions that work.
+    /// The number of minions that get jobs.
     pub minions: u8,
-    /// Whether there is one more, whose key is rejected: at the beginning, unless the plan does it
-    /// later.
+    /// Whether there is one extra minion whose key is rejected. That happens at the start, unless
+    /// the plan schedules it for later.
     pub stranger: bool,
-    /// Raft's timing.
+    /// The profile of Raft's timeouts.
     pub profile: Profile,
-    /// Longest time that a message takes, in milliseconds; most take far less.
+    /// The maximum latency of a message, in milliseconds. Most messages take far less.
     pub latency_ms_max: u64,
-    /// Entries between two snapshots.
+    /// The number of log entries between two snapshots.
     pub snapshot_entries: u64,
-    /// Entries that stay in the log below one.
+    /// The number of entries that stay in the log after a snapshot covers them.
     pub log_keep_entries: u64,
-    /// Operators that submit at the same time.
+    /// The number of operators that submit jobs concurrently.
     pub operators: u8,
-    /// Whether some jobs go to so many minions at a time.
+    /// Whether some jobs are batches.
     pub batches: bool,
     /// Whether most jobs are batches whose slots expire sooner than some of the jobs finish.
     pub short_slots: bool,
     /// Whether mine values are written and read.
     pub mine: bool,
-    /// Whether a disk that loses power may keep a beginning of what was not synced.
+    /// Whether a crash may keep a prefix of a master's unsynced writes, instead of losing them all.
     pub torn: bool,
-    /// Of ten thousand messages, how many have their link lost for a moment, while faults are made.
+    /// The number of messages in 10,000 that briefly break their link, during the phase of faults.
     pub losses_per_10_000: u16,
-    /// The newest feature level that the masters know at the beginning: below [`LEVEL`] they are to
-    /// be upgraded.
+    /// The highest feature level that the masters support at the start. If it is below [`LEVEL`],
+    /// they are upgraded during the run.
     pub level: u32,
-    /// Whether operators ask two masters for the same at once, now and then.
+    /// Whether operators occasionally send a request to two masters at once.
     pub doubled: bool,
-    /// Whether operators push files against each other.
+    /// Whether operators push files concurrently.
     pub pushes: bool,
-    /// Whether jobs are runs of states.
+    /// Whether jobs with side effects run `state.apply`.
     pub runs: bool,
 }
 
 impl Shape {
-    /// Three masters and four minions: few snapshots' entries, so that snapshots are taken and sent
-    /// in every run.
+    /// Returns the basic shape, with three masters and four minions. Snapshots are frequent, so
+    /// that every run takes and sends some.
     pub fn classic() -> Self {
         Self {
             masters: 3,
@@ -93,30 +95,31 @@ impl Shape {
         }
     }
 
-    /// The shape for a seed under a nemesis.
+    /// Returns the cluster's shape for `nemesis` and `seed`.
     pub fn of(nemesis: Nemesis, seed: u64) -> Self {
-        let narrow = Self { minions: 3, torn: true, ..Self::classic() };
+        let small = Self { minions: 3, torn: true, ..Self::classic() };
         match nemesis {
             Nemesis::Classic => Self::classic(),
             Nemesis::Wide => Self::wide(seed),
             Nemesis::Full => Self::full(seed),
-            Nemesis::Clocks => Self { mine: true, ..narrow },
+            Nemesis::Clocks => Self { mine: true, ..small },
             Nemesis::Snapshots => {
-                Self { stranger: true, snapshot_entries: 40, log_keep_entries: 5, ..narrow }
+                Self { stranger: true, snapshot_entries: 40, log_keep_entries: 5, ..small }
             }
-            // Half of the older copies catch up from the log, the others by a snapshot.
+            // With even seeds the rolled-back master catches up from the log, and with odd ones
+            // from a snapshot.
             Nemesis::Rollback if seed.is_multiple_of(2) => {
-                Self { log_keep_entries: 10_000, ..narrow }
+                Self { log_keep_entries: 10_000, ..small }
             }
             Nemesis::Files => {
                 let masters = if seed.is_multiple_of(5) { 5 } else { 3 };
-                Self { masters, minions: 2, operators: 1, pushes: true, ..narrow }
+                Self { masters, minions: 2, operators: 1, pushes: true, ..small }
             }
             Nemesis::Runs => {
-                Self { masters: 3, minions: 3, operators: 1, batches: true, runs: true, ..narrow }
+                Self { masters: 3, minions: 3, operators: 1, batches: true, runs: true, ..small }
             }
-            Nemesis::Batches => Self { operators: 1, batches: true, short_slots: true, ..narrow },
-            Nemesis::Revocations => Self { stranger: true, ..narrow },
+            Nemesis::Batches => Self { operators: 1, batches: true, short_slots: true, ..small },
+            Nemesis::Revocations => Self { stranger: true, ..small },
             Nemesis::Power
             | Nemesis::Elections
             | Nemesis::Votes
@@ -124,19 +127,23 @@ impl Shape {
             | Nemesis::Minions
             | Nemesis::Rollback
             | Nemesis::Rot
-            | Nemesis::Wipe => narrow,
+            | Nemesis::Wipe => small,
         }
     }
 
+    /// Draws a random shape from `seed`, favouring small clusters with low latency.
     fn wide(seed: u64) -> Self {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
         rng.set_stream(STREAM);
+
+        // Draw the size of the cluster, and then a timing profile with a matching latency.
         let masters = *[1, 2, 3, 3, 3, 3, 3, 3, 3, 4, 5, 5, 7].choose(&mut rng).unwrap_or(&3);
         let minions = match rng.random_range(0..20_u8) {
             0 => rng.random_range(10..=50),
             1..=3 => rng.random_range(5..10),
             _ => rng.random_range(2..5),
         };
+
         let profile = match rng.random_range(0..10_u8) {
             0 => Profile::Geo,
             1..=2 => Profile::Metro,
@@ -169,6 +176,8 @@ impl Shape {
         }
     }
 
+    /// Draws a shape like [`Self::wide`]. In addition, half of the clusters start at an old feature
+    /// level, and half get duplicated requests.
     fn full(seed: u64) -> Self {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
         rng.set_stream(STREAM_OF_FULL);
@@ -176,32 +185,35 @@ impl Shape {
         Self { level, doubled: rng.random_bool(0.5), ..Self::wide(seed) }
     }
 
-    /// The masters, in order.
+    /// Returns the master hosts, in order.
     pub fn masters(&self) -> impl Iterator<Item = Host> + use<> {
         (1..=self.masters).map(Host::Master)
     }
 
-    /// The minions that work, in order.
+    /// Returns the minion hosts that get jobs, in order. The minion whose key is rejected is not
+    /// among them.
     pub fn minions(&self) -> impl Iterator<Item = Host> + use<> {
         (1..=self.minions).map(Host::Minion)
     }
 
-    /// The minion whose key is rejected.
+    /// Returns the extra minion whose key is rejected, if the cluster has one.
     pub fn stranger(&self) -> Option<Host> {
         self.stranger.then_some(Host::Minion(self.minions + 1))
     }
 
-    /// Simulated time of one step, which is what a message takes at least.
+    /// Returns the simulated duration of one step, which is also the minimum latency of a message.
+    /// It is 1 ms for every 16 machines, rounded up.
     pub fn step(&self) -> Duration {
         self.hosts().step_by(STEP_MACHINES).map(|_| STEP).sum()
     }
 
-    /// The longest time that a message takes on a link that is as it should be.
+    /// Returns the maximum latency of a message on a healthy link.
     pub fn latency_max(&self) -> Duration {
         self.step().max(Duration::from_millis(self.latency_ms_max))
     }
 
-    /// All machines, in order.
+    /// Returns all machines, in order: the masters, the minions, and the minion whose key is
+    /// rejected.
     pub fn hosts(&self) -> impl Iterator<Item = Host> + use<> {
         self.masters().chain(self.minions()).chain(self.stranger())
     }
@@ -219,7 +231,7 @@ impl fmt::Display for Shape {
             write!(f, ", from level {}", self.level)?;
         }
 
-        for (is, what) in [
+        for (is_enabled, feature) in [
             (self.stranger, "a stranger"),
             (self.batches, "batches"),
             (self.short_slots, "short slots"),
@@ -230,8 +242,8 @@ impl fmt::Display for Shape {
             (self.pushes, "pushes"),
             (self.runs, "states"),
         ] {
-            if is {
-                write!(f, ", {what}")?;
+            if is_enabled {
+                write!(f, ", {feature}")?;
             }
         }
 

@@ -1,4 +1,4 @@
-//! Plans keep what they promise, whatever the seed.
+//! Tests that fault plans keep their invariants for any seed.
 
 use super::*;
 use std::collections::BTreeSet;
@@ -17,35 +17,42 @@ fn the_same_seed_gives_the_same_plan() {
     assert!("calm".parse::<Nemesis>().is_err());
 }
 
-/// Follows a plan and fails where a subject is broken twice or never mended. Says when masters went
-/// down while others were down already.
+/// Replays a plan, and panics if a host, link or disk gets two faults at once or is never healed.
+/// Returns the times at which a master went down while another one was already down.
 fn follow(plan: &Plan) -> Vec<Duration> {
     let mut down = BTreeSet::new();
-    let mut broken = BTreeSet::new();
-    let mut crowded = Vec::new();
-    let mut failing = BTreeSet::new();
+    let mut broken_links = BTreeSet::new();
+    let mut overlaps = Vec::new();
+    let mut failing_disks = BTreeSet::new();
     for step in &plan.steps {
         match step.act {
             Act::Kill(host) | Act::PowerOff(host) => {
                 if matches!(host, Host::Master(_))
                     && down.iter().any(|down| matches!(down, Host::Master(_)))
                 {
-                    crowded.push(step.at);
+                    overlaps.push(step.at);
                 }
                 assert!(down.insert(host), "{host} is down already");
             }
             Act::Start(host) => assert!(down.remove(&host), "{host} is not down"),
             Act::Cut(a, b) | Act::Stall(a, b) | Act::CutOneWay(a, b) | Act::Slow(a, b, _) => {
-                assert!(a != b && broken.insert((a.min(b), a.max(b))), "{a} {b} is broken already");
+                assert!(
+                    a != b && broken_links.insert((a.min(b), a.max(b))),
+                    "{a} {b} is broken already"
+                );
             }
-            Act::Mend(a, b) => assert!(broken.remove(&(a.min(b), a.max(b))), "{a} {b} is whole"),
+            Act::Mend(a, b) => {
+                assert!(broken_links.remove(&(a.min(b), a.max(b))), "{a} {b} is whole")
+            }
             Act::Rot(host) | Act::Wipe(host) | Act::Upgrade(host) | Act::PutBack(host) => {
                 assert!(down.contains(&host), "{host} is up")
             }
             Act::FailDisk(host @ Host::Minion(_)) | Act::FillDisk(host @ Host::Minion(_)) => {
-                assert!(failing.insert(host), "the disk of {host} fails already");
+                assert!(failing_disks.insert(host), "the disk of {host} fails already");
             }
-            Act::MendDisk(host) => assert!(failing.remove(&host), "the disk of {host} is well"),
+            Act::MendDisk(host) => {
+                assert!(failing_disks.remove(&host), "the disk of {host} is well")
+            }
             Act::KillLeader(_)
             | Act::KillVoter(..)
             | Act::CutLeader(_)
@@ -68,10 +75,10 @@ fn follow(plan: &Plan) -> Vec<Duration> {
     }
 
     assert!(
-        down.is_empty() && broken.is_empty() && failing.is_empty(),
+        down.is_empty() && broken_links.is_empty() && failing_disks.is_empty(),
         "everything is mended at the end"
     );
-    crowded
+    overlaps
 }
 
 #[test]
@@ -79,20 +86,22 @@ fn one_master_is_down_at_a_time_but_for_one_power_cut() {
     for seed in 0..200 {
         let classic = plan(Nemesis::Classic, seed, 20);
         assert!(classic.steps.is_sorted_by_key(|step| step.at));
-        let crowded = follow(&classic);
-        assert_eq!(crowded.len(), 2, "seed {seed}: the second and third master of the power cut");
-        assert_eq!(crowded[0], crowded[1], "seed {seed}: at one moment");
+        let overlaps = follow(&classic);
+        assert_eq!(overlaps.len(), 2, "seed {seed}: the second and third master of the power cut");
+        assert_eq!(overlaps[0], overlaps[1], "seed {seed}: at one moment");
 
+        // In the power cut, every master but the first goes down while another one is down.
         for nemesis in [Nemesis::Wide, Nemesis::Full] {
-            let crowded = follow(&plan(nemesis, seed, 20));
+            let overlaps = follow(&plan(nemesis, seed, 20));
             assert_eq!(
-                crowded.len(),
+                overlaps.len(),
                 usize::from(Shape::of(nemesis, seed).masters) - 1,
                 "seed {seed}"
             );
-            assert!(crowded.iter().all(|at| *at == crowded[0]), "seed {seed}: at one moment");
+            assert!(overlaps.iter().all(|at| *at == overlaps[0]), "seed {seed}: at one moment");
         }
 
+        // The other plans only have to be consistent.
         for nemesis in [
             Nemesis::Power,
             Nemesis::Minions,

@@ -1,34 +1,37 @@
-//! The plan `wide`: whatever goes wrong with masters, links and clocks, on a cluster of any shape.
-//! Seeds of it are kept, so what is drawn, and in which order, stays as it is.
+//! The plan `wide`: all kinds of faults of masters, links and clocks, in a cluster of any shape.
+//! Stored regression seeds depend on it, so do not change which random numbers it draws, or their
+//! order.
 
 use super::{Act, Draft, Host, Subject};
 use rand::RngExt;
 use std::time::Duration;
 
-/// How long a master whose disk was damaged may take until it votes again; no other master goes
-/// down meanwhile.
+/// The time that a master with a damaged disk gets until it votes again. No other master goes down
+/// meanwhile.
 const RECOVERY: Duration = Duration::from_secs(6);
 
-/// Sorts of faults that [`Draft::one_of_wide`] knows.
+/// The number of values of `kind` from which [`PlanBuilder::wide_fault`] selects a fault.
 pub(super) const SORTS: u8 = 16;
 
 impl Draft {
+    /// Schedules `faults` random faults. The one in the middle is a power cut of all masters.
     pub(super) fn wide(&mut self, faults: usize) {
         let mut damaged = false;
         for number in 0..faults {
             self.wait(100..1_200);
-            let sort = self.rng.random_range(0..SORTS);
+            let kind = self.rng.random_range(0..SORTS);
             if number == faults / 2 {
                 self.power_cut();
             } else {
-                self.one_of_wide(sort, &mut damaged);
+                self.one_of_wide(kind, &mut damaged);
             }
         }
     }
 
-    /// One fault. `damaged` says whether a master's disk was.
-    pub(super) fn one_of_wide(&mut self, sort: u8, damaged: &mut bool) {
-        match sort {
+    /// Schedules the fault that `kind` selects. `damaged` tracks whether the plan has already
+    /// damaged a master's disk, which it does at most once.
+    pub(super) fn one_of_wide(&mut self, kind: u8, damaged: &mut bool) {
+        match kind {
             0..=4 => self.ordinary(),
             5..=6 => self.partition(),
             7 => self.slow(),
@@ -41,7 +44,7 @@ impl Draft {
                 let ms = self.rng.random_range(300..3_000_u16);
                 self.push(self.now, Act::CutLeader(ms));
             }
-            // Two damaged disks would be too many for three masters, and one is for fewer.
+            // Three masters can survive only one damaged disk, and fewer masters none.
             10 if self.shape.masters >= 3 && !*damaged => {
                 *damaged = true;
                 self.damage();
@@ -53,15 +56,17 @@ impl Draft {
         }
     }
 
-    /// From when on all masters are up for `time`.
+    /// Reserves the masters for the duration `time`, so that no other fault takes one down. Returns
+    /// the start of that period, which is as early as possible.
     pub(super) fn quiet(&mut self, time: Duration) -> Duration {
         let begin = self.now.max(self.busy.get(&Subject::Masters).copied().unwrap_or_default());
         self.busy.insert(Subject::Masters, begin + time);
         begin
     }
 
-    /// Some masters do not hear some others, until it is mended: halves, a ring with a gap, a
-    /// bridge, one alone.
+    /// Schedules a partition of the masters and its healing. It splits them into two groups,
+    /// isolates one master, or leaves one master as a bridge between two groups. Links that already
+    /// have a fault are skipped.
     pub(super) fn partition(&mut self) {
         let all: Vec<Host> = self.shape.masters().collect();
         let middle = self.rng.random_range(0..all.len());
@@ -72,11 +77,11 @@ impl Draft {
         for (i, a) in all.iter().enumerate() {
             for (j, b) in all.iter().enumerate().skip(i + 1) {
                 let cut = match kind {
-                    // Halves.
+                    // Two groups.
                     0 => (i <= middle) != (j <= middle),
-                    // One alone.
+                    // One isolated master.
                     1 => i == middle || j == middle,
-                    // A bridge: only one hears both sides.
+                    // A bridge: only the master in the middle reaches both sides.
                     _ => i != middle && j != middle && (i < middle) != (j < middle),
                 };
 
@@ -95,7 +100,8 @@ impl Draft {
         }
     }
 
-    /// A link becomes slow.
+    /// Schedules a period of high latency on a random link, between two masters or between a master
+    /// and a minion.
     fn slow(&mut self) {
         let a = self.master();
         let b = Host::Minion(self.minion());
@@ -111,30 +117,34 @@ impl Draft {
         self.push(end, Act::Mend(a, b));
     }
 
-    /// A master goes down, its disk is damaged, and it comes back.
+    /// Schedules a power loss of a random master, a corruption or erasure of its disk, and its
+    /// restart.
     fn damage(&mut self) {
         let host = self.master();
-        let down = self.millis(300..2_000);
-        let begin = self.quiet(down + RECOVERY);
+        let downtime = self.millis(300..2_000);
+        let begin = self.quiet(downtime + RECOVERY);
         self.push(begin, Act::PowerOff(host));
         let damage = if self.rng.random_bool(0.5) { Act::Rot(host) } else { Act::Wipe(host) };
         self.push(begin, damage);
-        self.push(begin + down, Act::Start(host));
+        self.push(begin + downtime, Act::Start(host));
     }
 
-    /// A disk refuses writes; the master ends of it and is started again.
+    /// Schedules failing writes on a random master's disk. The master exits because of them and is
+    /// restarted.
     fn refusal(&mut self) {
         let host = self.master();
         let begin = self.quiet(Duration::from_secs(2));
-        let refusal =
+        let fault =
             if self.rng.random_bool(0.5) { Act::FailDisk(host) } else { Act::FillDisk(host) };
-        self.push(begin, refusal);
+        self.push(begin, fault);
 
-        // Had it nothing to write, it did not notice.
+        // A master that had nothing to write is still running, so kill it.
         self.push(begin + Duration::from_millis(900), Act::Kill(host));
         self.push(begin + Duration::from_millis(1_000), Act::Start(host));
     }
 
+    /// Schedules a jump of up to ten minutes, or a drift of up to 10 %, of a random machine's wall
+    /// clock.
     fn clock(&mut self) {
         let host =
             if self.rng.random_bool(0.5) { Host::Minion(self.minion()) } else { self.master() };
@@ -146,16 +156,16 @@ impl Draft {
         self.push(self.now, act);
     }
 
-    /// An operator changes what a master is for, and changes it back.
+    /// Schedules a change of a random master's role (drain or demote), and its reversal.
     fn members(&mut self) {
         let host = self.master();
         let (begin, end) = self.hold(Subject::Members, 4_000);
-        let (to, back) = if self.rng.random_bool(0.5) || self.shape.masters < 3 {
+        let (change, undo) = if self.rng.random_bool(0.5) || self.shape.masters < 3 {
             (Act::Drain(host), Act::Undrain(host))
         } else {
             (Act::Demote(host), Act::Promote(host))
         };
-        self.push(begin, to);
-        self.push(end, back);
+        self.push(begin, change);
+        self.push(end, undo);
     }
 }

@@ -1,9 +1,10 @@
-//! Makes and mends faults between two steps of simulated time.
+//! Injects and heals faults between two steps of simulated time.
 //!
 //! **Invariants.** A host that is down is not stopped again, and one that is up is not started. A
-//! disk is damaged only while every master is whole: then the others hold what it held.
-//! [`Joining`](crate::machine::joining::Joining) retries an operator's request until it has an
-//! answer.
+//! disk is damaged only while all masters are intact, so that the others have its data. An
+//! operator's request is retried by
+//! [`MembershipClient`](crate::machine::membership_client::MembershipClient) until it gets a
+//! definite reply.
 
 use crate::history::Op;
 use crate::machine::joining::Errand;
@@ -22,17 +23,22 @@ use std::io::ErrorKind;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Pause before a supervisor starts a process again that ended by itself.
+/// The delay before a master that exited by itself is restarted, as by a service manager.
 const RESTART: Duration = Duration::from_millis(300);
 
-/// How long the one that got a vote does not hear the one that gave it, in milliseconds.
+/// The time for which a killed voter is cut off from the candidate that it voted for, in
+/// milliseconds.
 const VOTE_AWAY_MS: u64 = 800;
 
-/// Entries before the last one among which a bit flips: those that may be acknowledged by one other
-/// master only.
+/// The number of newest log entries among which a bit is flipped. These are the entries that only
+/// one other master may have acknowledged.
 const ROT_BACK_MAX: usize = 12;
 
 impl World {
+    /// Records `act` in the history and performs it.
+    ///
+    /// Fails if a machine's software fails during a step that the action takes, or if a master's
+    /// disk cannot be wiped or its credentials read.
     pub(crate) fn act(&mut self, act: Act) -> Result<(), RunError> {
         tracing::info!(at = ?self.now(), %act, "a fault");
         self.history.note("nemesis", Op::Fault { fault: act.to_string() }, 0, self.now());
@@ -99,14 +105,20 @@ impl World {
         Ok(())
     }
 
-    /// Does `act` in so many milliseconds.
+    /// Schedules `act` to be performed in `ms` milliseconds.
     pub(crate) fn later(&mut self, ms: u64, act: Act) {
         self.pending.insert((self.now() + Duration::from_millis(ms), act));
     }
 
-    /// Does what was put off, and sees to processes that have ended by themselves.
+    /// Does the work that follows each step: performs due actions, handles masters that exited,
+    /// continues multi-step faults and drives the membership clients.
+    ///
+    /// Fails if a master exited unexpectedly or cannot be given its new identity.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "only two actions are special")]
     pub(crate) fn catch_up(&mut self) -> Result<(), RunError> {
         let now = self.now();
+
+        // Perform the actions that are due. Restarts and heals are not recorded as faults.
         while let Some((at, act)) = self.pending.first().copied().filter(|(at, _)| *at <= now) {
             self.pending.remove(&(at, act));
             match act {
@@ -116,20 +128,25 @@ impl World {
             }
         }
 
+        // Handle masters that have exited by themselves.
         for at in 0..self.masters.len() {
-            let fate = self.masters[at].fate.borrow_mut().take();
-            if let Some(fate) = fate {
-                self.bury(at, &fate)?;
+            let exit = self.masters[at].fate.borrow_mut().take();
+            if let Some(exit) = exit {
+                self.bury(at, &exit)?;
             }
         }
 
+        // Continue the faults that wait for a vote.
         self.kill_voter()?;
         self.trigger();
 
-        let fresh = self.serve_rejoins.poll(now, &self.masters);
-        if let Some(fresh) = fresh {
-            let master = Rc::clone(&self.masters[fresh.at]);
-            master.come_back(fresh).map_err(|cause| RunError::Setup { seed: self.seed, cause })?;
+        // Restart a master that has been granted a new id.
+        let granted = self.serve_rejoins.poll(now, &self.masters);
+        if let Some(granted) = granted {
+            let master = Rc::clone(&self.masters[granted.at]);
+            master
+                .come_back(granted)
+                .map_err(|cause| RunError::Setup { seed: self.seed, cause })?;
             let name = master.host.name();
             self.history.note(name.clone(), Op::Rejoin { master: name }, 0, now);
             self.lost.remove(&master.host);
@@ -141,24 +158,27 @@ impl World {
         Ok(())
     }
 
-    /// A process has ended by itself. Where its disk was tampered with that is as it should be.
-    fn bury(&mut self, at: usize, fate: &Fate) -> Result<(), RunError> {
-        let master = Rc::clone(&self.masters[at]);
-        tracing::info!(host = %master.host, %fate, "a master ended by itself");
+    /// Handles the exit of the master at `index`. It is restarted, or rejoins under a new id, if a
+    /// fault or its removal explains the exit.
+    ///
+    /// Fails with `Software` if nothing explains the exit.
+    fn bury(&mut self, index: usize, exit: &Fate) -> Result<(), RunError> {
+        let master = Rc::clone(&self.masters[index]);
+        tracing::info!(host = %master.host, fate = %exit, "a master ended by itself");
         let tampered = self.tampered.remove(&master.host);
         self.down.insert(master.host);
 
-        // The kernel closes what the process had open.
+        // Close the process's connections, as the kernel would.
         master.switch.borrow().turn_off();
         self.step()?;
         self.crash(master.host);
 
-        match fate {
-            Fate::Removed(_) if self.leaving.contains(&master.host) => self.ask_to_join(at),
+        match exit {
+            Fate::Removed(_) if self.leaving.contains(&master.host) => self.ask_to_join(index),
             Fate::Failed(_) | Fate::Removed(_) if tampered => {
                 self.later(RESTART.as_millis() as u64, Act::Start(master.host))
             }
-            Fate::Corrupt(_) if tampered => self.ask_for_fresh_id(at)?,
+            Fate::Corrupt(_) if tampered => self.ask_for_fresh_id(index)?,
             Fate::Failed(cause) | Fate::Corrupt(cause) | Fate::Removed(cause) => {
                 let cause = format!("{}: {cause}", master.host);
                 return Err(RunError::Software { seed: self.seed, at: self.now(), cause });
@@ -168,26 +188,29 @@ impl World {
         Ok(())
     }
 
-    fn ask_for_fresh_id(&mut self, at: usize) -> Result<(), RunError> {
+    /// Queues a rejoin under a new id for the master at `index`, which has lost its data. Fails if
+    /// its credentials cannot be read.
+    fn ask_for_fresh_id(&mut self, index: usize) -> Result<(), RunError> {
         let seed = self.seed;
-        let credentials = self.masters[at].credentials();
-        let gone =
+        let credentials = self.masters[index].credentials();
+        let former_id =
             credentials.map_err(|error| RunError::Setup { seed, cause: error.to_string() })?.master;
         let identity = Box::new(self.serve_rejoins.identity());
-        self.lost.insert(self.masters[at].host);
-        self.serve_rejoins.take(Errand::Rejoin { at, gone, identity });
+        self.lost.insert(self.masters[index].host);
+        self.serve_rejoins.take(Errand::Rejoin { at: index, gone: former_id, identity });
         Ok(())
     }
 
-    /// The machine of a master that was removed joins as a new one.
-    fn ask_to_join(&mut self, at: usize) {
+    /// Queues a join as a new member for the removed master at `index`.
+    fn ask_to_join(&mut self, index: usize) {
         let identity = Box::new(self.serve_rejoins.identity());
-        self.lost.insert(self.masters[at].host);
-        self.serve_rejoins.take(Errand::Join { at, identity, token: None });
+        self.lost.insert(self.masters[index].host);
+        self.serve_rejoins.take(Errand::Join { at: index, identity, token: None });
     }
 
+    /// Queues an operator's request to apply `change` to the master `host`.
     fn change(&mut self, host: Host, change: MemberChange) {
-        let ask = move |request| Ask::Change {
+        let build_request = move |request| Ask::Change {
             change: MemberRequest {
                 change,
                 master: host.name(),
@@ -196,9 +219,10 @@ impl World {
             },
             request,
         };
-        self.joining.take(Errand::Ask(Box::new(ask)));
+        self.joining.take(Errand::Ask(Box::new(build_request)));
     }
 
+    /// Calls `change` with the wall clock of `host` and the current time.
     fn clock(&self, host: Host, change: impl Fn(&crate::edges::WallClock, Duration)) {
         let now = self.now();
         self.masters
@@ -211,6 +235,7 @@ impl World {
             .for_each(|minion| change(&minion.wall, now));
     }
 
+    /// Returns the index and the machine of the master `host`, or `None` if `host` is a minion.
     fn master(&self, host: Host) -> Option<(usize, Rc<Master>)> {
         self.masters
             .iter()
@@ -218,7 +243,7 @@ impl World {
             .map(|at| (at, Rc::clone(&self.masters[at])))
     }
 
-    /// The master that leads in the newest term.
+    /// Returns the running master that leads in the highest term, if any.
     pub(crate) fn leader(&self) -> Option<Host> {
         let leading = self.masters.iter().filter_map(|master| {
             let state = master.open.borrow().as_ref()?.1.group().leader_state();
@@ -227,8 +252,8 @@ impl World {
         leading.max().map(|(_, host)| host)
     }
 
-    /// Kills the master that is lain in wait for, if its term has risen and it knows of no leader:
-    /// it has just voted.
+    /// Kills and restarts the master that `KillVoter` targets if it has just voted, that is, if its
+    /// term has risen and it has no leader.
     fn kill_voter(&mut self) -> Result<(), RunError> {
         let Some((host, until)) = self.voter else { return Ok(()) };
         if self.now() >= until {
@@ -236,21 +261,21 @@ impl World {
             return Ok(());
         }
 
-        let term_of = |master: &Rc<Master>| {
+        let leaderless_term = |master: &Rc<Master>| {
             let state = master.open.borrow().as_ref()?.1.group().leader_state();
             (state.leader.is_none() && !state.is_self).then_some(state.term)
         };
-        let Some(term) = self.master(host).and_then(|(_, master)| term_of(&master)) else {
+        let Some(term) = self.master(host).and_then(|(_, master)| leaderless_term(&master)) else {
             return Ok(());
         };
 
-        let risen = self.voted.insert(host, term).is_some_and(|before| term > before);
-        if !risen {
+        let has_voted = self.voted.insert(host, term).is_some_and(|before| term > before);
+        if !has_voted {
             return Ok(());
         }
 
-        // After its restart the voter hears the old leader first, and the candidate that it voted
-        // for a while later.
+        // After its restart the voter reaches only the old leader. The links to the candidate that
+        // it voted for heal a little later.
         let leader = self.leader();
         self.kill(host)?;
         self.later(1, Act::Start(host));
@@ -267,6 +292,8 @@ impl World {
         Ok(())
     }
 
+    /// Cuts the leader off from the other masters for `ms` milliseconds. Links that already have a
+    /// fault are left alone.
     fn cut_leader(&mut self, ms: u64) {
         let Some(leader) = self.leader() else { return };
         let others: Vec<Host> = self.shape.masters().filter(|other| *other != leader).collect();
@@ -280,10 +307,12 @@ impl World {
         }
     }
 
+    /// Returns the minion `host`, or nothing if `host` is a master.
     fn minions_at(&self, host: Host) -> impl Iterator<Item = &Rc<Minion>> {
         self.minions.iter().filter(move |minion| minion.host == host)
     }
 
+    /// Flips a random bit in the journal or the outbox of the minion `host`.
     fn rot_minion(&mut self, host: Host) {
         let file = self.rng.random_range(0..100);
         let bit = self.rng.random_range(0..1_000_000);
@@ -291,31 +320,31 @@ impl World {
         tracing::info!(%host, rotten, "a bit flips on the disk of a minion");
     }
 
-    /// The disk takes no writes: a minion's until it is mended, a master's until it ends of it. A
-    /// master that is down writes none.
+    /// Makes writes to the disk of `host` fail with `kind`. A minion's disk fails until it is
+    /// healed, and a master's until the master exits. A master that is down or waits for a new id
+    /// is left alone.
     fn refuse(&mut self, host: Host, kind: ErrorKind) {
         self.minions_at(host).for_each(|minion| minion.disk.refuse(Some(kind)));
-        let Some((_, master)) = self.master(host).filter(|_| !self.down.contains(&host)) else {
-            return;
-        };
-        if !self.lost.contains(&host) {
+
+        let Some((_, master)) = self.master(host) else { return };
+        if !self.down.contains(&host) && !self.lost.contains(&host) {
             self.tampered.insert(host);
             master.engine.fail_writes(kind);
         }
     }
 
-    /// Damages the disk of a master that is down, unless another one is not whole yet, or the
-    /// voters without it are no majority: what a demotion has left of three is lost with one of
-    /// two.
-    fn damage(&mut self, host: Host, rots: bool) -> Result<(), RunError> {
-        let Some((at, master)) = self.master(host).filter(|_| self.down.contains(&host)) else {
-            return Ok(());
-        };
-        if !self.is_whole() || !self.can_spare(master.id.get()) {
+    /// Damages the disk of a master that is down. Flips a bit in its log if `flip_bit` is true, and
+    /// erases its data otherwise.
+    ///
+    /// Does nothing if some master is not intact yet, or if the other voters are not a majority.
+    /// For example, after a demotion three masters have only two voters, and neither can be spared.
+    fn damage(&mut self, host: Host, flip_bit: bool) -> Result<(), RunError> {
+        let Some((index, master)) = self.master(host) else { return Ok(()) };
+        if !self.down.contains(&host) || !self.is_whole() || !self.can_spare(master.id.get()) {
             return Ok(());
         }
 
-        if rots {
+        if flip_bit {
             let back = self.rng.random_range(0..ROT_BACK_MAX);
             if master.rot(back) {
                 self.tampered.insert(host);
@@ -327,33 +356,35 @@ impl World {
             .wipe()
             .map_err(|error| RunError::Setup { seed: self.seed, cause: error.to_string() })?;
 
-        // As `saltern-master run` does: a master whose data directory holds its credentials and
-        // nothing else takes no part.
-        if planted::is(Planted::ReusedNodeId) { Ok(()) } else { self.ask_for_fresh_id(at) }
+        // Like `saltern-master run`, do not start a master that has credentials but no data. It
+        // needs a new id, unless the planted bug reuses the old one.
+        if planted::is(Planted::ReusedNodeId) { Ok(()) } else { self.ask_for_fresh_id(index) }
     }
 
-    /// Whether the voters are a majority without this one, according to the master that has applied
-    /// most; of a cluster that is down, the third of three is one that can be spared.
+    /// Returns whether the voters other than `id` are still a majority, according to the running
+    /// master that has applied the most. Returns `false` during a joint configuration. If all
+    /// masters are down, returns `true`, because one of three can be spared.
     fn can_spare(&self, id: MasterId) -> bool {
-        let newest = self.masters.iter().filter_map(|master| {
+        let views = self.masters.iter().filter_map(|master| {
             let open = master.open.borrow();
             let (_, consensus) = open.as_ref()?;
             let group = consensus.group().leader_state();
-            let left = group.voters.iter().filter(|voter| **voter != id).count();
-            Some((consensus.revision(), left * 2 > group.voters.len() && !group.joint))
+            let remaining = group.voters.iter().filter(|voter| **voter != id).count();
+            Some((consensus.revision(), remaining * 2 > group.voters.len() && !group.joint))
         });
-        newest.max().is_none_or(|(_, spare)| spare)
+        views.max().is_none_or(|(_, can_spare)| can_spare)
     }
 
-    /// Whether every master that votes is the one that stands on a disk here, and none waits for a
-    /// fresh id.
+    /// Returns whether the cluster's membership is intact. No master may wait for a new id or have
+    /// a tampered disk, and both the master list and the Raft members must be exactly the simulated
+    /// masters.
     pub(crate) fn is_whole(&self) -> bool {
         if !self.lost.is_empty() || !self.tampered.is_empty() {
             return false;
         }
 
         let ids: BTreeSet<_> = self.masters.iter().map(|master| master.id.get()).collect();
-        let newest = self.masters.iter().filter_map(|master| {
+        let views = self.masters.iter().filter_map(|master| {
             let open = master.open.borrow();
             let (_, consensus) = open.as_ref()?;
             let listed: BTreeSet<_> = {
@@ -372,28 +403,34 @@ impl World {
             Some((consensus.revision(), listed == ids && members == ids))
         });
 
-        // When every master is down there is none to ask; what the cluster was before counts.
-        newest.max().is_none_or(|(_, whole)| whole)
+        // The master that has applied the most decides. If all are down, assume that the cluster is
+        // still intact.
+        views.max().is_none_or(|(_, is_intact)| is_intact)
     }
 
-    /// Gives a link a fault. One that it has already is mended first: mending undoes the newest one
-    /// only.
+    /// Applies the fault `act` to the link between `a` and `b`. An existing fault of that link is
+    /// healed first, because healing undoes only the latest fault.
     pub(crate) fn cut(&mut self, a: Host, b: Host, act: Act) {
         self.mend(a, b);
         self.links.insert((a.min(b), a.max(b)), act);
         self.break_link(act);
     }
 
+    /// Removes the fault of the link between `a` and `b`, if it has one.
     pub(crate) fn mend(&mut self, a: Host, b: Host) {
-        let usual = self.shape.latency_max();
+        let normal_latency = self.shape.latency_max();
         match self.links.remove(&(a.min(b), a.max(b))) {
             Some(Act::Stall(..)) => self.sim.release(a.name(), b.name()),
-            Some(Act::Slow(..)) => self.sim.set_link_max_message_latency(a.name(), b.name(), usual),
+            Some(Act::Slow(..)) => {
+                self.sim.set_link_max_message_latency(a.name(), b.name(), normal_latency)
+            }
             Some(_) => self.sim.repair(a.name(), b.name()),
             None => {}
         }
     }
 
+    /// Applies a link fault to turmoil's network. Other actions are ignored.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "only link faults apply here")]
     fn break_link(&self, act: Act) {
         match act {
             Act::Cut(a, b) => self.sim.partition(a.name(), b.name()),
@@ -410,14 +447,16 @@ impl World {
         }
     }
 
+    /// Boots `host` if it is down.
     fn start(&mut self, host: Host) {
-        // A master that waits for a fresh id is started when it has one.
+        // A master that waits for a new id is started only once it has one.
         if !self.lost.contains(&host) && self.down.remove(&host) {
             self.sim.bounce(host.name());
         }
     }
 
-    /// The process dies: its machine closes its connections in one last step.
+    /// Kills the process on `host`, unless it is already down. This takes one simulation step, in
+    /// which the machine closes its connections.
     fn kill(&mut self, host: Host) -> Result<(), RunError> {
         if !self.down.insert(host) {
             return Ok(());
@@ -438,12 +477,14 @@ impl World {
         Ok(())
     }
 
-    /// The machine goes dark: no word of it leaves, not even a goodbye.
+    /// Cuts the power of `host`, unless it is already down. Its peers receive nothing, not even the
+    /// close of a connection.
     pub(crate) fn power_off(&mut self, host: Host) {
         if !self.down.insert(host) {
             return;
         }
 
+        // Isolate the host first, so that its peers do not see the connections close.
         for other in self.shape.hosts().filter(|other| *other != host) {
             self.sim.partition(host.name(), other.name());
         }
@@ -460,6 +501,7 @@ impl World {
             .filter(|minion| minion.host == host)
             .for_each(|minion| minion.power_off(now));
 
+        // End the isolation, and restore the faults that its links had before.
         for other in self.shape.hosts().filter(|other| *other != host) {
             self.sim.repair(host.name(), other.name());
             if let Some(fault) = self.links.get(&(host.min(other), host.max(other))) {
@@ -468,10 +510,12 @@ impl World {
         }
     }
 
+    /// Stops the runtime of `host`, and discards a master's unsynced writes. With torn writes, a
+    /// random prefix of them survives.
     fn crash(&mut self, host: Host) {
         self.crashed = self.now();
 
-        // What the world holds of the boot goes first, or it would outlive its machine.
+        // Drop the simulation's handles first, or they would outlive the machine's runtime.
         for master in self.masters.iter().filter(|master| master.host == host) {
             master.let_go();
         }

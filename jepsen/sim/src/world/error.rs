@@ -1,46 +1,46 @@
-//! How a simulated run ends early.
+//! The errors that end a simulation run early.
 
 use std::time::Duration;
 
-/// Why a run did not come to its end.
+/// The reason why a simulation run did not reach its end.
 #[derive(Debug, thiserror::Error)]
 pub enum RunError {
-    /// A machine could not be made.
+    /// A machine could not be created or could not join the cluster.
     #[error("seed {seed}: the simulation cannot begin: {cause}")]
     Setup {
         /// The seed.
         seed: u64,
-        /// What failed.
+        /// A description of the failure.
         cause: String,
     },
-    /// Software on a machine ended by itself.
+    /// A machine's software exited unexpectedly.
     #[error("seed {seed}, after {at:?}: {cause}")]
     Software {
         /// The seed.
         seed: u64,
-        /// When.
+        /// The simulated time of the exit.
         at: Duration,
-        /// What it said.
+        /// The software's error message.
         cause: String,
     },
-    /// Something panicked, which no input may bring about.
+    /// The run panicked. No input may cause that, so it is always a bug.
     #[error("seed {seed}, after {at:?}: {cause}")]
     Panicked {
         /// The seed.
         seed: u64,
-        /// When.
+        /// The simulated time of the panic.
         at: Duration,
-        /// The first panic and its place.
+        /// The message and location of the first panic.
         cause: String,
     },
-    /// The cluster did not come together.
+    /// The cluster did not reach a required condition in time.
     #[error("seed {seed}: {what} did not happen within {within:?}")]
     Stuck {
         /// The seed.
         seed: u64,
-        /// What was waited for.
+        /// A description of the condition.
         what: &'static str,
-        /// How long.
+        /// The time limit, in simulated time.
         within: Duration,
     },
     /// A master's tables could not be read at the end.
@@ -48,9 +48,9 @@ pub enum RunError {
     Read {
         /// The seed.
         seed: u64,
-        /// Which.
+        /// The master's name.
         master: String,
-        /// What it said.
+        /// The store's error message.
         cause: String,
     },
 }

@@ -1,4 +1,4 @@
-//! Faults of repositories, and the end of a run with pushes.
+//! Injects faults into masters' repositories, and performs the final checks of a run with pushes.
 
 use super::{RunError, SETTLING_MAX, World};
 use crate::check::Violation;
@@ -8,18 +8,20 @@ use rand::seq::IteratorRandom;
 use saltern_repository::Repository;
 use std::time::Duration;
 
-/// How long masters may keep what is not usable: offers end, and an idle leader ticks once a
-/// minute.
+/// The time limit for masters to delete revisions that are no longer usable. It is long because
+/// offers of revisions must expire first, and an idle leader ticks only once a minute.
 const CLEAN_UP_MAX: Duration = Duration::from_secs(180);
 
-/// One seed in so many waits for that: it takes longer than the rest of the run.
+/// The interval between seeds that wait for the clean-up. Only one in four does, because the wait
+/// takes longer than the rest of the run.
 const CLEAN_UP_EVERY: u64 = 4;
 
 impl World {
-    /// A master's repository is gone, or one of its objects is.
-    pub(super) fn damage_files(&mut self, host: Host, rots: bool) {
+    /// Damages the repositories of the master `host`. Corrupts one random revision if `corrupt_one`
+    /// is true, and erases both repositories otherwise.
+    pub(super) fn damage_files(&mut self, host: Host, corrupt_one: bool) {
         let Some(master) = self.masters.iter().find(|master| master.host == host) else { return };
-        if !rots {
+        if !corrupt_one {
             master.lose_files();
         } else if let Some(commit) =
             master.files.held().unwrap_or_default().into_iter().choose(&mut self.rng)
@@ -29,7 +31,10 @@ impl World {
         }
     }
 
-    /// Waits until every master should have exactly the usable revisions, and reads them.
+    /// Waits until every master has exactly the usable revisions, then reads and checks them. A
+    /// timeout is recorded as a violation. Does nothing in a run without pushes.
+    ///
+    /// Fails if a machine's software fails while waiting.
     pub(super) fn settle_files(&mut self) -> Result<(), RunError> {
         if self.pusher.is_none() {
             return Ok(());
@@ -45,11 +50,12 @@ impl World {
         let Some(pusher) = &mut self.pusher else { return Ok(()) };
         pusher.read_all(&self.masters);
 
-        for (holds, cause) in [
-            (clean, "a master keeps revisions that are not usable"),
-            (settled, "a master does not catch up"),
-        ] {
-            pusher.found.extend((!holds).then(|| Violation::Files(cause.into())));
+        if !clean {
+            let reason = "a master keeps revisions that are not usable";
+            pusher.found.insert(Violation::Files(reason.into()));
+        }
+        if !settled {
+            pusher.found.insert(Violation::Files("a master does not catch up".into()));
         }
 
         Ok(())

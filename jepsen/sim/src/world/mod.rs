@@ -1,13 +1,14 @@
-//! One simulated run: builds the machines, lets time pass, makes and mends faults, and reads
-//! everything at the end.
+//! Drives one simulation run. It builds the machines, advances time, injects and heals faults, and
+//! reads every master at the end. A run goes through these phases:
 //!
 //! ```text
-//!   forming ─▶ quiet ─▶ faults under load ─▶ healed under load ─▶ every job done ─▶ final reads on every master
+//!   forming ─▶ load ─▶ faults under load ─▶ load after healing ─▶ jobs finish ─▶ final reads
 //! ```
 //!
-//! **Invariants.** The world acts between steps of simulated time, never during one. Phases are
-//! bounded in simulated time: a cluster that does not come together is an error, one that does not
-//! finish its jobs is read as it stands, and the checker says what is missing.
+//! **Invariants.** The simulation acts on the cluster only between two steps of simulated time.
+//! Every phase has a limit in simulated time. A cluster that does not form in time is an error. A
+//! cluster that does not finish its jobs in time is read as it is, and the checker reports what is
+//! missing.
 
 pub(crate) mod acts;
 mod error;
@@ -46,62 +47,65 @@ use std::rc::Rc;
 use std::time::Duration;
 
 thread_local! {
-    /// How far the run on this thread has come, in simulated time.
+    /// The simulated time that the run on this thread has reached. It is reported if the run
+    /// panics.
     pub(crate) static REACHED: Cell<Duration> = const { Cell::new(Duration::ZERO) };
 }
 
-/// How long the cluster may take to come together.
+/// The time limit for the cluster to form, and for other conditions that a run cannot do without.
 const FORMING_MAX: Duration = Duration::from_secs(60);
 
-/// Load before the first fault and after the last one was mended.
+/// The duration of the fault-free load before the first fault and after the last one has healed.
 const QUIET: Duration = Duration::from_secs(2);
 
-/// How long the last submissions may take once everything is mended.
+/// The time limit for the last submissions to finish after all faults have healed.
 const SETTLING_MAX: Duration = Duration::from_secs(60);
 
-/// How long open jobs may take once everything is mended: minions that stay away from a master do
-/// so for seconds.
+/// The time limit for open jobs to finish after all faults have healed. It is long because a minion
+/// may avoid a master for several seconds.
 const LIVENESS_MAX: Duration = Duration::from_secs(120);
 
-/// How long masters may take to hold the same entries once nothing happens any more.
+/// The time limit for all masters to apply the same entries once the cluster is idle.
 const AGREEMENT_MAX: Duration = Duration::from_secs(30);
 
-/// How long after the last crash every master that is up has applied what was published before it.
+/// The time after the last crash by which every running master has applied everything that was
+/// published before the crash.
 const CALM_AFTER: Duration = Duration::from_secs(3);
 
-/// How often a kernel writes out what was never synced. Only planted bugs leave anything.
+/// The interval at which the simulated kernel writes out unsynced data. Only planted bugs leave
+/// any.
 const WRITE_BACK_EVERY: Duration = Duration::from_secs(5);
 
-/// Segments under way in one direction of a connection, and connections that wait to be accepted:
-/// turmoil panics above.
+/// The maximum number of segments in flight in one direction of a connection, and of connections
+/// that wait to be accepted. turmoil panics if it is exceeded.
 const TCP_CAPACITY: usize = 4_096;
 
-/// Keeps the world's random numbers apart from others of the same seed; operators take the
-/// following ones.
+/// The first ChaCha stream of the simulation, which makes its random numbers independent of other
+/// uses of the seed. The simulated clients use higher streams.
 const STREAM: u64 = 2;
 
-/// What is to be run.
+/// The parameters that fully determine one simulation run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Options {
-    /// Decides everything.
+    /// The seed from which all randomness is derived.
     pub seed: u64,
-    /// How many faults are made.
+    /// The number of faults to inject.
     pub faults: usize,
-    /// What sort of plan, and of cluster.
+    /// The kind of fault plan, which also determines the shape of the cluster.
     pub nemesis: Nemesis,
-    /// What is broken on purpose.
+    /// The bug to switch on in the product, if any.
     pub planted: Option<Planted>,
 }
 
 impl Options {
-    /// An ordinary run of a seed.
+    /// Returns the options for `seed` with the default number of faults and no planted bug.
     pub fn new(nemesis: Nemesis, seed: u64) -> Self {
         Self { seed, faults: FAULTS_DEFAULT, nemesis, planted: None }
     }
 }
 
 impl fmt::Display for Options {
-    /// The line that replays the run.
+    /// Writes the command line that replays the run.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { seed, faults, nemesis, planted } = self;
         write!(f, "saltern-sim run --nemesis {nemesis} --steps {faults} --seed {seed}")?;
@@ -109,14 +113,14 @@ impl fmt::Display for Options {
     }
 }
 
-/// A run that came to its end.
+/// The result of a simulation run that reached its end.
 #[derive(Debug, Clone)]
 pub struct Run {
-    /// What happened.
+    /// The operations of the run.
     pub history: Vec<Operation>,
-    /// What was broken; empty if nothing was.
+    /// The violations that were found. Empty if the run passed.
     pub violations: Vec<Violation>,
-    /// How much simulated time it took.
+    /// The simulated duration of the run.
     pub simulated: Duration,
 }
 
@@ -124,39 +128,49 @@ impl fmt::Display for Run {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let lines = self.history.len();
         let seconds = self.simulated.as_secs();
-        let broken = self.violations.len();
-        write!(f, "{lines} operations in {seconds} simulated seconds, {broken} violations")?;
+        let violations = self.violations.len();
+        write!(f, "{lines} operations in {seconds} simulated seconds, {violations} violations")?;
         self.violations.iter().try_for_each(|violation| write!(f, "\n  {violation}"))
     }
 }
 
-/// Runs one seed to its end.
+/// Runs one simulation on the current thread, and returns its history and violations.
+///
+/// Fails if the cluster cannot be set up, if a machine's software exits unexpectedly, if a required
+/// condition is not reached in time, or if a master cannot be read at the end.
 pub fn run(options: Options) -> Result<Run, RunError> {
     let _bug = planted::choose(options.planted);
     seed_elections(options.seed);
     let shape = Shape::of(options.nemesis, options.seed);
     let plan = Plan::new(options.nemesis, &shape, options.seed, options.faults);
     let mut world = World::new(options.seed, shape, &plan)?;
+
+    // Form the cluster, and run load without faults.
     world.form()?;
     world.begin("quiet");
     world.pass(QUIET)?;
-    world.begin("faults");
 
+    // Perform each action of the plan at its time.
+    world.begin("faults");
     let start = world.now();
     for step in &plan.steps {
         world.pass((start + step.at).saturating_sub(world.now()))?;
         world.act(step.act)?;
         if options.planted.is_some() && world.watch.is_broken() {
-            // It is found: what comes after that shows nothing more.
+            // The planted bug is caught, so the rest of the run would add nothing.
             return Ok(world.judge(false));
         }
     }
 
+    // Keep the load running for a while after the last fault has healed.
     world.begin("healed");
     world.need("the end of every fault", |world| {
         world.pending.is_empty() && world.down.is_empty() && world.trigger.is_none()
     })?;
     world.pass(QUIET)?;
+
+    // Stop the load and let the cluster converge. If an optional wait times out, the final checks
+    // report what is missing.
     world.begin("settling");
     world.become_whole()?;
     world.until(SETTLING_MAX, World::is_quiet)?;
@@ -165,12 +179,16 @@ pub fn run(options: Options) -> Result<Run, RunError> {
     world.until(AGREEMENT_MAX, World::agree)?;
     world.need("the feature level that every master knows", World::is_risen)?;
     world.look_for_the_rejected()?;
+
+    // Read every master's final state, and check the history.
     world.begin("reads");
     world.operators.iter_mut().for_each(Operator::give_up);
     world.read()?;
     Ok(world.judge(true))
 }
 
+/// The state of one simulation run: the machines, the simulated clients, the active faults and the
+/// checkers.
 pub(super) struct World {
     pub(super) seed: u64,
     pub(super) shape: Rc<Shape>,
@@ -181,39 +199,45 @@ pub(super) struct World {
     operators: Vec<Operator>,
     miner: Option<Miner>,
     pusher: Option<Pusher>,
+    /// The client for the operators' membership changes and leadership transfers.
     pub(super) joining: Joining,
+    /// The client that obtains new ids for masters that lost their data or were removed.
     pub(super) serve_rejoins: Joining,
     watch: Watch,
-    /// The minion that no master may serve, from when on that is so.
+    /// The minion that no master may serve. It is set once the rejection of its key must be in
+    /// effect.
     rejected: Option<Host>,
     /// Whether operators submit new jobs.
     submitting: bool,
-    /// Links that have a fault now, and which.
+    /// The current fault of each broken link, keyed by the ordered pair of its hosts.
     pub(super) links: BTreeMap<(Host, Host), Act>,
-    /// Machines that are switched off.
+    /// The machines that are down.
     pub(super) down: BTreeSet<Host>,
-    /// Masters that wait for a fresh id.
+    /// The masters that are waiting for a new id.
     pub(super) lost: BTreeSet<Host>,
-    /// Masters that an operator has removed, or is about to.
+    /// The masters that an operator has removed or is about to remove.
     pub(super) leaving: BTreeSet<Host>,
-    /// Masters whose disks something was done to, so that they may end of it.
+    /// The masters whose disks were corrupted or made to fail, and which are therefore allowed to
+    /// exit.
     pub(super) tampered: BTreeSet<Host>,
-    /// What is to be done later.
+    /// The actions that are scheduled for later, with their times.
     pub(super) pending: BTreeSet<(Duration, Act)>,
-    /// The master that is to be killed when it votes, and until when.
+    /// The master to kill whenever it votes, and the time until which that applies.
     pub(super) voter: Option<(Host, Duration)>,
-    /// The newest term in which a master that is lain in wait for was seen.
+    /// The last term in which each master of `kill_on_vote` was seen without a leader.
     pub(super) voted: BTreeMap<Host, u64>,
-    /// The vote that is lain in wait for.
+    /// The progress of the fault sequence that cuts a voter's power, if one is active.
     pub(super) trigger: Option<Trigger>,
-    /// When a machine went down last.
+    /// The time at which a machine last went down.
     pub(super) crashed: Duration,
+    /// The time at which unsynced data was last written back.
     settled: Duration,
+    /// The highest term whose leader has been recorded in the history.
     newest_term: u64,
     pub(super) history: History,
 }
 
-/// A simulated network for machines of this shape.
+/// Creates the turmoil simulation, with the step length and latencies of `shape`.
 fn network(seed: u64, shape: &Shape) -> turmoil::Sim<'static> {
     turmoil::Builder::new()
         .rng_seed(seed)
@@ -227,26 +251,32 @@ fn network(seed: u64, shape: &Shape) -> turmoil::Sim<'static> {
 }
 
 impl World {
+    /// Creates the machines and the simulated clients, and initializes the first master. No time
+    /// has passed yet.
     fn new(seed: u64, shape: Shape, plan: &Plan) -> Result<Self, RunError> {
-        let setup = |cause: String| RunError::Setup { seed, cause };
+        let setup_error = |cause: String| RunError::Setup { seed, cause };
         let history = History::default();
         let shape = Rc::new(shape);
         let common = Common { seed, shape: Rc::clone(&shape), history: history.clone() };
         let mut sim = network(seed, &shape);
         let skew = |host: &Host| plan.wall_skew_micros.get(host).copied().unwrap_or(0);
+
+        // Create the machines. The minions pin the CA that the first master creates.
         let masters = shape
             .masters()
             .map(|host| Master::new(host, skew(&host), common.clone()).map(Rc::new))
             .collect::<Result<Vec<_>, _>>()
-            .map_err(setup)?;
+            .map_err(setup_error)?;
 
-        let fingerprint = masters[0].bootstrap().map_err(setup)?;
+        let fingerprint = masters[0].bootstrap().map_err(setup_error)?;
         let minions = shape
             .minions()
             .chain(shape.stranger())
             .map(|host| Minion::new(host, fingerprint, skew(&host), common.clone()).map(Rc::new))
             .collect::<Result<Vec<_>, _>>()
-            .map_err(setup)?;
+            .map_err(setup_error)?;
+
+        // Register each machine's software with turmoil, which runs it at every boot.
         for master in &masters {
             let software = Rc::clone(master);
             sim.host(master.host.name(), move || Rc::clone(&software).run());
@@ -257,35 +287,38 @@ impl World {
             sim.host(minion.host.name(), move || Rc::clone(&software).run());
         }
 
+        // Each client gets its own stream of random numbers.
         let stream = |number: u64| {
             let mut rng = ChaCha8Rng::seed_from_u64(seed);
             rng.set_stream(STREAM + number);
             rng
         };
+
+        // The first operator decides on all keys. It accepts all but a minion that is rejected from
+        // the start.
         let rejected = shape.stranger().filter(|minion| !plan.rejects(*minion));
         let mut keys: Vec<_> = minions
             .iter()
             .map(|minion| (minion.id.clone(), Some(minion.host) != rejected))
             .collect();
 
-        let batches = shape.batches;
-        let doubled = shape.doubled;
-        let load = Load {
+        let workload = Load {
             minions: shape.minions().map(Host::name).collect(),
-            batches,
+            batches: shape.batches,
             short_slots: shape.short_slots,
-            doubled,
+            doubled: shape.doubled,
             runs: shape.runs,
         };
 
         let operators = (1..=usize::from(shape.operators)).map(|number| {
             let keys = std::mem::take(&mut keys);
-            Operator::new(number, stream(number as u64), keys, load.clone(), history.clone())
+            Operator::new(number, stream(number as u64), keys, workload.clone(), history.clone())
         });
         let operators = operators.collect();
         let miner =
             shape.mine.then(|| Miner::new(stream(100), shape.minions().collect(), history.clone()));
         let pusher = shape.pushes.then(|| Pusher::new(stream(110), history.clone()));
+
         let names = shape.masters().map(Host::name).collect();
         history.note("simulation", Op::Begin { masters: names }, 0, Duration::ZERO);
 
@@ -320,12 +353,13 @@ impl World {
         })
     }
 
-    /// What was broken: at any moment, and, if everything was read, at the end.
-    fn judge(&self, read: bool) -> Run {
+    /// Collects the run's history and violations. The checks of the final state run only if
+    /// `has_final_reads` is true.
+    fn judge(&self, has_final_reads: bool) -> Run {
         let history = self.history.operations();
         let mut violations = self.watch.found();
         violations.extend(self.pusher.iter().flat_map(|pusher| pusher.found.clone()));
-        if read {
+        if has_final_reads {
             violations.extend(check(&history));
             violations.extend(self.judge_runs());
         }
@@ -336,6 +370,8 @@ impl World {
         self.sim.elapsed()
     }
 
+    /// Starts the named phase and records it in the history. The phase determines whether jobs are
+    /// submitted and whether messages are lost at random.
     fn begin(&mut self, phase: &str) {
         self.submitting = matches!(phase, "quiet" | "faults" | "healed");
         let losses = if phase == "faults" { self.shape.losses_per_10_000 } else { 0 };
@@ -343,13 +379,18 @@ impl World {
         self.history.note("simulation", Op::Phase { phase: phase.into() }, 0, self.now());
     }
 
-    /// One step of simulated time, and what the operators do behind it.
+    /// Advances simulated time by one step, then runs the simulated clients and checks the
+    /// invariants.
+    ///
+    /// Fails if a machine's software exits with an error.
     pub(super) fn step(&mut self) -> Result<(), RunError> {
         let stepped = self.sim.step();
         let seed = self.seed;
         let now = self.now();
         REACHED.set(now);
         stepped.map_err(|error| RunError::Software { seed, at: now, cause: error.to_string() })?;
+
+        // Let the simulated clients act.
         for operator in &mut self.operators {
             operator.poll(now, &self.masters, self.submitting);
         }
@@ -364,10 +405,14 @@ impl World {
         }
 
         self.publish_trees();
+
+        // Record a new leader, and check the invariants.
         self.watch_leader();
         let calm = self.down.is_empty() && now >= self.crashed + CALM_AFTER;
         self.watch.look_at_starts(&self.history, &self.masters, calm);
         self.watch.look(&self.masters, &self.minions, self.rejected);
+
+        // Write back unsynced data from time to time, as a kernel does.
         if now >= self.settled + WRITE_BACK_EVERY {
             self.settled = now;
             self.masters.iter().for_each(|master| master.engine.settle_names());
@@ -376,18 +421,20 @@ impl World {
         Ok(())
     }
 
-    /// A step, and what was put off until then.
+    /// Advances by one step, then performs the actions that are due and handles masters that
+    /// exited.
     fn advance(&mut self) -> Result<(), RunError> {
         self.step()?;
         self.catch_up()
     }
 
-    /// Whether no operator waits for an answer to a submission.
+    /// Returns whether no operator and no mine writer has an operation in progress.
     fn is_quiet(&self) -> bool {
         self.operators.iter().all(Operator::is_idle)
             && self.miner.as_ref().is_none_or(Miner::is_idle)
     }
 
+    /// Advances the simulation by `time`.
     fn pass(&mut self, time: Duration) -> Result<(), RunError> {
         let end = self.now() + time;
         while self.now() < end {
@@ -396,7 +443,8 @@ impl World {
         Ok(())
     }
 
-    /// Steps until `done`; false if that does not happen in time.
+    /// Advances the simulation until `done` holds. Returns `false` if that does not happen `within`
+    /// the limit.
     fn until(&mut self, within: Duration, done: impl Fn(&Self) -> bool) -> Result<bool, RunError> {
         let end = self.now() + within;
         while !done(self) {
@@ -408,6 +456,8 @@ impl World {
         Ok(true)
     }
 
+    /// Advances the simulation until `done` holds. Fails with `Stuck`, naming `what`, if that takes
+    /// longer than [`FORMING_MAX`].
     fn need(&mut self, what: &'static str, done: impl Fn(&Self) -> bool) -> Result<(), RunError> {
         let seed = self.seed;
         let within = FORMING_MAX;
@@ -431,19 +481,22 @@ impl World {
         Err(RunError::Stuck { seed, what, within })
     }
 
-    /// Waits until every master is back. What gets lost here is never sent again, and a leader
-    /// waits for ten minutes for the word that a snapshot is installed. A kernel sends it again, or
-    /// ends the connection within seconds, as the leader's restart does.
+    /// Waits until every master is a full member again. If that takes too long, restarts the leader
+    /// and waits once more.
+    ///
+    /// turmoil never retransmits, so a leader can wait ten minutes for a lost confirmation that a
+    /// snapshot was installed. A real kernel would retransmit it or close the connection within
+    /// seconds. The restart has the same effect.
     fn become_whole(&mut self) -> Result<(), RunError> {
-        let is_whole = |world: &Self| world.joining.is_idle() && world.is_whole();
-        if self.until(FORMING_MAX, is_whole)? {
+        let is_intact = |world: &Self| world.joining.is_idle() && world.is_whole();
+        if self.until(FORMING_MAX, is_intact)? {
             return Ok(());
         }
         if let Some(leader) = self.leader() {
             self.act(Act::Kill(leader))?;
             self.act(Act::Start(leader))?;
         }
-        self.need("the return of every master", is_whole)
+        self.need("the return of every master", is_intact)
     }
 
     /// Bootstraps the cluster, has the other masters join, and waits until every minion is accepted
@@ -451,8 +504,8 @@ impl World {
     fn form(&mut self) -> Result<(), RunError> {
         self.begin("forming");
         self.need("the first master's start", |world| world.masters[0].open.borrow().is_some())?;
-        for at in 1..self.masters.len() {
-            self.join(at)?;
+        for index in 1..self.masters.len() {
+            self.join(index)?;
         }
 
         self.need("the activity of every master", Self::is_complete)?;
@@ -468,7 +521,7 @@ impl World {
         })
     }
 
-    /// An operator rejects the key of a minion, whichever master hears of it first.
+    /// Makes the first operator reject the key of the minion `host`.
     pub(super) fn reject(&mut self, host: Host) {
         let minion = self.minions.iter().find(|minion| minion.host == host);
         if let (Some(minion), Some(operator)) = (minion, self.operators.first_mut()) {
@@ -476,8 +529,11 @@ impl World {
         }
     }
 
-    /// A master that was cut off may have served a minion for a while after its key was rejected.
-    /// Now every one of them has applied that, and had the time to act on it.
+    /// Starts checking that no master serves a minion whose key was rejected during the run, and
+    /// runs that check for a while.
+    ///
+    /// The check cannot start earlier, because a master that was cut off may serve the minion until
+    /// it applies the rejection. The first wait gives every master time to act on it.
     fn look_for_the_rejected(&mut self) -> Result<(), RunError> {
         if self.rejected != self.shape.stranger() {
             self.pass(QUIET)?;
@@ -487,41 +543,50 @@ impl World {
         Ok(())
     }
 
-    /// Has one master join through the first, as `saltern-master join` does.
-    fn join(&mut self, at: usize) -> Result<(), RunError> {
+    /// Joins the master at `index` to the cluster through the first master, as
+    /// `saltern-master join` does, and stores its credentials.
+    ///
+    /// Fails if the join is refused or gets no reply within [`FORMING_MAX`].
+    fn join(&mut self, index: usize) -> Result<(), RunError> {
         let seed = self.seed;
-        let setup = |cause: String| RunError::Setup { seed, cause };
+        let setup_error = |cause: String| RunError::Setup { seed, cause };
+
+        // Draw the new master's key and the ids of its two requests.
         let mut secret = [0; 32];
         let mut request = [0; 16];
         self.rng.fill_bytes(&mut secret);
         self.rng.fill_bytes(&mut request);
-        let mut join = request;
-        join[0] ^= 0xff;
+        let mut join_request_bytes = request;
+        join_request_bytes[0] ^= 0xff;
         let identity = Identity::from_seed(secret);
-        let config = self.masters[at].config.clone();
+
+        let config = self.masters[index].config.clone();
         let first = self.masters[0]
             .open
             .borrow()
             .as_ref()
             .map(|(requests, consensus)| (Rc::clone(requests), consensus.clone()));
         let Some((requests, consensus)) = first else {
-            return Err(setup("the first master is gone".into()));
+            return Err(setup_error("the first master is gone".into()));
         };
 
+        // Request a join token, and then join with it.
         let request = RequestId::from_bytes(request);
         let mut ticket = requests.ask(Ask::Token { request });
         let end = self.now() + FORMING_MAX;
         let grant = loop {
             match requests.answer(ticket) {
                 Some(Answered::Token(secret)) => {
-                    ticket = requests.ask(self.masters[at].join(
+                    ticket = requests.ask(self.masters[index].join(
                         &identity,
                         secret,
-                        RequestId::from_bytes(join),
+                        RequestId::from_bytes(join_request_bytes),
                     ));
                 }
                 Some(Answered::Joined(grant)) => break grant,
-                Some(other) => return Err(setup(format!("{} may not join: {other:?}", config.id))),
+                Some(other) => {
+                    return Err(setup_error(format!("{} may not join: {other:?}", config.id)));
+                }
                 None if self.now() >= end => {
                     return Err(RunError::Stuck {
                         seed,
@@ -533,13 +598,17 @@ impl World {
             }
         };
 
+        // Verify the grant against the cluster's CA, and store the credentials.
         let pinned = consensus.tables().ca().map(|ca| ca.public_key.fingerprint());
-        let pinned = pinned.ok_or_else(|| setup("the first master knows no CA".into()))?;
-        let credentials = bootstrap::accept(&config, identity, *grant, pinned).map_err(setup)?;
-        let disk = &self.masters[at].disk;
-        credentials.store(disk, &config.data_dir).map_err(|error| setup(error.to_string()))
+        let pinned = pinned.ok_or_else(|| setup_error("the first master knows no CA".into()))?;
+        let credentials =
+            bootstrap::accept(&config, identity, *grant, pinned).map_err(setup_error)?;
+        let disk = &self.masters[index].disk;
+        credentials.store(disk, &config.data_dir).map_err(|error| setup_error(error.to_string()))
     }
 
+    /// Returns whether every master is running, lists all masters as active, and sees the expected
+    /// number of voters. The voters are not counted in a cluster of four.
     fn is_complete(&self) -> bool {
         self.masters.iter().all(|master| {
             let open = master.open.borrow();
@@ -555,13 +624,13 @@ impl World {
             });
 
             let members = consensus.group().leader_state();
-            let voters_wanted = self.masters.len().min(VOTERS_MAX);
+            let expected_voters = self.masters.len().min(VOTERS_MAX);
             active == self.masters.len()
-                && (members.voters.len() >= voters_wanted || self.masters.len() == 4)
+                && (members.voters.len() >= expected_voters || self.masters.len() == 4)
         })
     }
 
-    /// Writes down when a master begins to lead.
+    /// Records in the history when a master becomes the leader of a new term.
     fn watch_leader(&mut self) {
         for master in &self.masters {
             let open = master.open.borrow();
@@ -572,7 +641,7 @@ impl World {
 
             let state = consensus.group().leader_state();
 
-            // A deposed leader that has not heard of it yet does not count.
+            // Ignore a deposed leader that has not noticed the newer term yet.
             if state.is_self && self.newest_term < state.term {
                 self.newest_term = state.term;
                 let op = Op::Lead { master: master.host.name() };
@@ -581,6 +650,7 @@ impl World {
         }
     }
 
+    /// Returns whether every master is running and has no open jobs.
     fn all_done(&self) -> bool {
         self.masters.iter().all(|master| {
             master
@@ -591,7 +661,7 @@ impl World {
         })
     }
 
-    /// Whether every master has applied the same entries.
+    /// Returns whether all masters are running and have applied the same log index.
     fn agree(&self) -> bool {
         let applied =
             self.masters.iter().map(|master| Some(master.open.borrow().as_ref()?.1.revision()));
@@ -599,15 +669,16 @@ impl World {
         applied.len() == 1 && !applied.contains(&None)
     }
 
-    /// Whether the cluster stands at the newest feature level that all of its masters know.
+    /// Returns whether every master has reached the highest feature level that all of them support.
     fn is_risen(&self) -> bool {
-        let known = self.masters.iter().map(|master| master.level.get()).min();
-        let stands = |master: &Rc<Master>| {
+        let supported = self.masters.iter().map(|master| master.level.get()).min();
+        let current_level = |master: &Rc<Master>| {
             master.open.borrow().as_ref().map(|(_, consensus)| consensus.tables().level())
         };
-        self.masters.iter().all(|master| stands(master) >= known)
+        self.masters.iter().all(|master| current_level(master) >= supported)
     }
 
+    /// Records the final jobs, keys and digest of every running master in the history.
     fn read(&self) -> Result<(), RunError> {
         for master in &self.masters {
             let name = master.host.name();
@@ -625,6 +696,7 @@ impl World {
     }
 }
 
+/// Returns whether the minion is running, accepted and subscribed to a master.
 fn is_attached(minion: &Minion) -> bool {
     minion.agent.borrow().as_ref().is_some_and(|agent| {
         let status = agent.status();

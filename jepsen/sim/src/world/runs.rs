@@ -1,16 +1,19 @@
-//! Keeps files and pillar moving under runs of states, and judges those at the end.
+//! Keeps pushing new files and pillar while minions run states, and checks those runs at the end.
 
 use super::World;
 use crate::check::Violation;
 use crate::requests::Ask;
 use rand::seq::IndexedRandom;
 
-/// Time between two pushes, in milliseconds: several fall into each run.
+/// The interval between two pushes, in milliseconds. It is short enough for several pushes to
+/// happen during each state run.
 const PUSH_EVERY_MS: u128 = 400;
 
 impl World {
-    /// Asks any master for the next push, if one is due. A push that fails is not repeated.
+    /// Sends the next push of files or pillar to a random master, if this run applies states and a
+    /// push is due. A failed push is not retried.
     pub(super) fn publish_trees(&mut self) {
+        // A push is due if the last step crossed a multiple of the interval.
         let [before, number] = [self.now().saturating_sub(self.shape.step()), self.now()]
             .map(|at| at.as_millis() / PUSH_EVERY_MS);
         if self.shape.runs
@@ -23,13 +26,16 @@ impl World {
         }
     }
 
-    /// The runs as the first master holds them; another checker compares the masters.
+    /// Checks the state runs in the first master's tables against the revisions that their jobs
+    /// name. One master is enough, because another check compares the masters.
     pub(super) fn judge_runs(&self) -> Vec<Violation> {
-        let Some((_, consensus)) =
-            self.masters[0].open.borrow().clone().filter(|_| self.shape.runs)
-        else {
+        if !self.shape.runs {
+            return Vec::new();
+        }
+        let Some((_, consensus)) = self.masters[0].open.borrow().clone() else {
             return Vec::new();
         };
+
         crate::runs::judge_all(consensus.tables())
             .unwrap_or_else(|error| vec![Violation::Empty(error.to_string())])
     }

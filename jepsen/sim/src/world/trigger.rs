@@ -1,19 +1,19 @@
-//! Cuts a voter's power right after its vote: the fault sequence that tells a vote on disk from one
-//! in memory.
+//! A fault sequence that detects a vote which was not persisted. It cuts a voter's power right
+//! after the vote:
 //!
-//! ```text
-//!   1  leader ╳ the other two                     one of them stands, and asks the other one
-//!   2  candidate ◀── vote ── voter                nothing of the candidate's comes through to the voter any more
-//!   3  voter loses power as soon as the vote was used, and is back with the old leader, or asks it for a vote itself
-//!   4  voter ── the candidate, which still leads  its log goes over what was acknowledged in between
-//! ```
+//! 1. The leader is cut off from the other two masters, and one of them becomes a candidate.
+//! 2. The third master votes for the candidate. From then on, it receives nothing from it.
+//! 3. The voter loses power as soon as the candidate has won. It restarts connected only to the
+//!    old leader, and either follows it or requests its vote.
+//! 4. The voter is reconnected to the candidate, which still leads. The candidate's log overwrites
+//!    any entries that were acknowledged in step 3.
 //!
-//! A voter that wrote its vote down refuses whatever the old leader sends, and cannot be elected in
-//! the same term. One that did not is in two majorities: two logs are acknowledged for the same
-//! places.
+//! A voter that persisted its vote refuses everything from the old leader, and cannot be elected in
+//! the same term. A voter that did not is part of two majorities, so different entries are
+//! acknowledged at the same log index.
 //!
-//! **Invariant.** It mends every link that it cuts and starts every master that it switches off,
-//! even when it gives up.
+//! **Invariant.** The sequence heals every link that it cuts and restarts every master that it
+//! powers off, even if it is abandoned.
 
 use crate::machine::Master;
 use crate::plan::{Act, Host};
@@ -21,39 +21,41 @@ use crate::world::World;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// A trigger gives up after this long: the election was over before it saw the vote.
+/// The time after which the sequence is abandoned, because it has missed the vote.
 const PATIENCE: Duration = Duration::from_secs(6);
 
-/// How long the voter is without power: longer than what the candidate sent is on its way.
+/// The time for which the voter is without power, in milliseconds. It is longer than the
+/// candidate's messages are in flight.
 const DARK_MS: u64 = 60;
 
-/// How long the voter hears the old leader only: that one keeps silent for two elections, when it
-/// has lost its majority.
+/// The time for which the voter is connected only to the old leader, in milliseconds. It is long
+/// because a leader that has lost its majority stays silent for two election timeouts.
 const APART_MS: u64 = 2_500;
 
-/// How long the voter hears the candidate only.
+/// The time for which the voter is then connected only to the candidate, in milliseconds.
 const TOGETHER_MS: u64 = 2_000;
 
-/// How far a trigger has come.
+/// The progress of the fault sequence that cuts a voter's power right after its vote.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Trigger {
-    /// Who led, and does not hear of the election.
+    /// The old leader, which is cut off from the election.
     leader: Host,
-    /// In which term.
+    /// The old leader's term.
     term: u64,
-    /// Who stands and who votes, once that is seen.
+    /// The candidate and the voter, once they are known.
     seen: Option<(Host, Host)>,
-    /// When it is given up.
+    /// The time at which the sequence is abandoned.
     until: Duration,
 }
 
-/// What is known of a master from outside.
+/// A master's Raft status, as the simulation observes it.
 struct Seen {
     term: u64,
     leads: bool,
     knows_leader: bool,
 }
 
+/// Returns the Raft status of `master`, or `None` if it is down.
 fn seen(master: &Master) -> Option<Seen> {
     let open = master.open.borrow();
     let state = open.as_ref()?.1.group().leader_state();
@@ -61,8 +63,9 @@ fn seen(master: &Master) -> Option<Seen> {
 }
 
 impl World {
-    /// Cuts off the leader of three healthy masters, and waits for the other two to hold an
-    /// election.
+    /// Starts the fault sequence by cutting the leader off, so that the other two masters hold an
+    /// election. Does nothing unless the cluster has exactly three masters, a leader and no other
+    /// fault.
     pub(crate) fn lie_in_wait(&mut self) {
         let Some(leader) = self.leader() else { return };
         if self.trigger.is_some()
@@ -73,113 +76,123 @@ impl World {
             return;
         }
 
-        let Some(term) = self
-            .masters
-            .iter()
-            .find(|m| m.host == leader)
-            .and_then(|m| seen(m))
-            .map(|seen| seen.term)
-        else {
-            return;
-        };
+        let leader_machine = self.masters.iter().find(|master| master.host == leader);
+        let Some(status) = leader_machine.and_then(|master| seen(master)) else { return };
+        let term = status.term;
 
         for other in self.shape.masters().filter(|other| *other != leader) {
-            self.cut(
-                leader.min(other),
-                leader.max(other),
-                Act::Cut(leader.min(other), leader.max(other)),
-            );
+            let a = leader.min(other);
+            let b = leader.max(other);
+            self.cut(a, b, Act::Cut(a, b));
         }
 
         self.trigger = Some(Trigger { leader, term, seen: None, until: self.now() + PATIENCE });
     }
 
-    /// After every step: goes on with the trigger, if there is one.
+    /// Advances the fault sequence that cuts a voter's power, if one is active. Call it after every
+    /// step.
     pub(crate) fn trigger(&mut self) {
-        let Some(trigger) = self.trigger else { return };
-        if self.now() >= trigger.until {
-            return self.give_up(trigger);
-        }
-
-        match trigger.seen {
-            None => self.watch_votes(trigger),
-            Some((candidate, voter)) => self.strike(trigger, candidate, voter),
-        }
-    }
-
-    /// The master whose term rises first is the candidate; the one whose term rises next has voted.
-    fn watch_votes(&mut self, trigger: Trigger) {
-        let others: Vec<Rc<Master>> =
-            self.masters.iter().filter(|m| m.host != trigger.leader).cloned().collect();
-        let risen: Vec<Host> = others
-            .iter()
-            .filter(|master| seen(master).is_some_and(|seen| seen.term > trigger.term))
-            .map(|master| master.host)
-            .collect();
-
-        let led = others
-            .iter()
-            .any(|m| seen(m).is_some_and(|seen| seen.term > trigger.term && seen.knows_leader));
-        match risen[..] {
-            [] => {}
-            [candidate] if !led => {
-                let voter = others
-                    .iter()
-                    .map(|m| m.host)
-                    .find(|host| *host != candidate)
-                    .unwrap_or(candidate);
-                // From here on the voter hears requests for votes only by what is on its way.
-                self.trigger = Some(Trigger { seen: Some((candidate, voter)), ..trigger });
-            }
-            // Both terms rose at once, or one of them leads already: voter and candidate cannot be
-            // told apart.
-            _ => self.give_up(trigger),
-        }
-    }
-
-    /// Cuts the candidate's words off when the vote is given, and the voter's power when the
-    /// candidate leads by it.
-    fn strike(&mut self, trigger: Trigger, candidate: Host, voter: Host) {
-        let state = |host: Host| self.masters.iter().find(|m| m.host == host).and_then(|m| seen(m));
-        let (Some(stands), Some(votes)) = (state(candidate), state(voter)) else {
-            return self.give_up(trigger);
-        };
-        if votes.knows_leader && votes.term > trigger.term {
-            return self.give_up(trigger);
-        }
-
-        let a = candidate.min(voter);
-        let b = candidate.max(voter);
-        if votes.term > trigger.term && !self.links.contains_key(&(a, b)) {
-            self.cut(a, b, Act::CutOneWay(candidate, voter));
-        }
-        if !stands.leads {
+        let Some(trap) = self.trigger else { return };
+        if self.now() >= trap.until {
+            self.give_up(trap);
             return;
         }
 
+        match trap.seen {
+            None => self.watch_votes(trap),
+            Some((candidate, voter)) => self.strike(trap, candidate, voter),
+        }
+    }
+
+    /// Identifies the candidate and the voter. The master whose term rises first is the candidate,
+    /// and the other one is the voter.
+    fn watch_votes(&mut self, trap: Trigger) {
+        let others: Vec<Rc<Master>> =
+            self.masters.iter().filter(|master| master.host != trap.leader).cloned().collect();
+        let in_new_term: Vec<Host> = others
+            .iter()
+            .filter(|master| seen(master).is_some_and(|status| status.term > trap.term))
+            .map(|master| master.host)
+            .collect();
+        let has_new_leader = others.iter().any(|master| {
+            seen(master).is_some_and(|status| status.term > trap.term && status.knows_leader)
+        });
+
+        match in_new_term[..] {
+            [] => {}
+            [candidate] if !has_new_leader => {
+                let voter = others
+                    .iter()
+                    .map(|master| master.host)
+                    .find(|host| *host != candidate)
+                    .unwrap_or(candidate);
+                // The candidate's request for the vote is now on its way to the voter.
+                self.trigger = Some(Trigger { seen: Some((candidate, voter)), ..trap });
+            }
+            // Both terms rose at once, or the election is already over. The voter cannot be
+            // distinguished from the candidate.
+            _ => self.give_up(trap),
+        }
+    }
+
+    /// Drops the candidate's messages to the voter once the vote is cast. When the candidate has
+    /// won, cuts the voter's power and schedules the rest of the sequence.
+    fn strike(&mut self, trap: Trigger, candidate: Host, voter: Host) {
+        let status_of = |host: Host| {
+            self.masters.iter().find(|master| master.host == host).and_then(|master| seen(master))
+        };
+        let (Some(candidate_status), Some(voter_status)) = (status_of(candidate), status_of(voter))
+        else {
+            self.give_up(trap);
+            return;
+        };
+
+        // The sequence is too late if the voter already follows the new leader.
+        let has_voted = voter_status.term > trap.term;
+        if has_voted && voter_status.knows_leader {
+            self.give_up(trap);
+            return;
+        }
+
+        // Let the vote reach the candidate, but let nothing reach the voter.
+        // A link is named by the ordered pair of its hosts.
+        let link = |a: Host, b: Host| (a.min(b), a.max(b));
+        let (a, b) = link(candidate, voter);
+        if has_voted && !self.links.contains_key(&(a, b)) {
+            self.cut(a, b, Act::CutOneWay(candidate, voter));
+        }
+        if !candidate_status.leads {
+            return;
+        }
+
+        // The candidate has won. Cut the voter's power, and restart it with only the old leader.
         self.mend(a, b);
         self.cut(a, b, Act::Cut(a, b));
         self.power_off(voter);
-        let c = trigger.leader.min(voter);
-        let d = trigger.leader.max(voter);
+        let (c, d) = link(trap.leader, voter);
         self.mend(c, d);
         self.later(DARK_MS, Act::Start(voter));
-        self.later(DARK_MS + APART_MS, Act::Cut(c, d));
-        self.later(DARK_MS + APART_MS, Act::Mend(a, b));
-        self.later(DARK_MS + APART_MS + TOGETHER_MS, Act::Mend(c, d));
-        let e = trigger.leader.min(candidate);
-        let f = trigger.leader.max(candidate);
-        self.later(DARK_MS + APART_MS + TOGETHER_MS, Act::Mend(e, f));
+
+        // Later, move the voter from the old leader to the candidate.
+        let switch_ms = DARK_MS + APART_MS;
+        self.later(switch_ms, Act::Cut(c, d));
+        self.later(switch_ms, Act::Mend(a, b));
+
+        // Finally, reconnect the old leader to both.
+        let end_ms = switch_ms + TOGETHER_MS;
+        self.later(end_ms, Act::Mend(c, d));
+        let (e, f) = link(trap.leader, candidate);
+        self.later(end_ms, Act::Mend(e, f));
         self.trigger = None;
     }
 
-    /// Mends what it has cut.
-    fn give_up(&mut self, trigger: Trigger) {
+    /// Abandons the fault sequence, and heals the links that it has cut.
+    fn give_up(&mut self, trap: Trigger) {
         self.trigger = None;
-        for other in self.shape.masters().filter(|other| *other != trigger.leader) {
-            self.mend(trigger.leader.min(other), trigger.leader.max(other));
+        for other in self.shape.masters().filter(|other| *other != trap.leader) {
+            self.mend(trap.leader.min(other), trap.leader.max(other));
         }
-        if let Some((a, b)) = trigger.seen {
+        if let Some((a, b)) = trap.seen {
             self.mend(a.min(b), a.max(b));
         }
     }

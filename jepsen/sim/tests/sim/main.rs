@@ -1,5 +1,5 @@
-//! Simulated clusters. `ops/test` builds them with `.config/sim.toml`: unoptimised they take five
-//! times as long.
+//! Tests that run simulated clusters. `ops/test` builds them with `.config/sim.toml`, because they
+//! take five times as long without optimisation.
 
 mod files;
 mod planted;

@@ -1,27 +1,33 @@
-//! Nine of the planted bugs are caught in a few runs of the simulation; all of them:
-//! `saltern-sim planted`.
+//! Checks that the simulation catches nine of the planted bugs (mistakes that a test switches on)
+//! within a few runs. `saltern-sim planted` tries all of them.
 //!
-//! Each hunt runs the seed that catches its bug once more without it, and nothing may be broken
-//! then.
+//! The seed that catches a bug is run again without the bug, and must then show no violation.
 
 use saltern_sim::hunt::Hunt;
 use saltern_wire::testing::planted::Planted;
 use std::path::Path;
 
-/// Runs that one hunt may take.
+/// The maximum number of seeds to try for one planted bug.
 const SEEDS_MAX: u64 = 8;
 
-/// How the loss of a committed entry shows. The seed decides whether a checker of ours or Raft's
-/// own assertion sees it first.
+/// The messages that indicate the loss of a committed entry. Depending on the seed, either one of
+/// our checkers or Raft's own assertion detects the loss first.
 const COMMITTED_IS_LOST: &[&str] =
     &["applied different entries", "with a log that ends at", "self.committed()"];
 
-fn caught(bug: Planted, says: &[&str]) {
+/// Asserts that the simulation catches `bug`, with a violation that contains one of the `expected`
+/// texts.
+fn caught(bug: Planted, expected: &[&str]) {
     let program = Path::new(env!("CARGO_BIN_EXE_saltern-sim"));
-    let caught = Hunt::of(bug).run(program, 1, SEEDS_MAX).expect("every run has an outcome");
-    assert!(caught.is_caught(), "{caught}");
-    let is_said = |broken: &String| says.iter().any(|words| broken.contains(words));
-    assert!(caught.broken.iter().any(is_said), "none of {says:?} is among {:#?}", caught.broken);
+    let hunt = Hunt::of(bug).run(program, 1, SEEDS_MAX).expect("every run has an outcome");
+    assert!(hunt.is_caught(), "{hunt}");
+
+    let is_expected = |violation: &String| expected.iter().any(|text| violation.contains(text));
+    assert!(
+        hunt.broken.iter().any(is_expected),
+        "none of {expected:?} is among {:#?}",
+        hunt.broken
+    );
 }
 
 #[test]
@@ -44,8 +50,8 @@ fn a_master_that_gives_the_ca_away_is_caught() {
     caught(Planted::WholeKeyEach, &["make up the key of the CA"]);
 }
 
-/// Raft's own check sees that a follower would cut off what is committed. Where it is found, in the
-/// middle of a run, a second panic may end the whole process.
+/// Raft's own assertion detects that a follower would truncate committed entries. It panics in the
+/// middle of a run, and a second panic may then abort the whole process, so any panic counts.
 #[test]
 fn a_vote_that_is_not_on_disk_is_caught() {
     caught(Planted::VoteNotPersisted, &["panic: "]);

@@ -1,5 +1,5 @@
-//! Runs of states while files and pillar move on, and masters are killed, frozen, cut off and
-//! replaced.
+//! Simulates state runs while files and pillar change, and while masters are killed, frozen,
+//! partitioned and replaced.
 
 use saltern_repository::MemoryRepository;
 use saltern_sim::many::{differing, run_all};
@@ -7,6 +7,7 @@ use saltern_sim::{Nemesis, Options, runs};
 use saltern_wire::fetch::Revisions;
 use saltern_wire::files::{Environment, TreeKind};
 
+/// Returns the options for a simulation of state runs with five faults.
 fn of_seed(seed: u64) -> Options {
     Options { faults: 5, ..Options::new(Nemesis::Runs, seed) }
 }
@@ -20,33 +21,36 @@ fn every_run_has_the_revision_and_the_pillar_of_its_job() {
 
 #[test]
 fn the_same_seed_gives_the_same_runs() {
-    let wrong = differing(&[Options { faults: 1, ..of_seed(1) }]);
-    assert!(wrong.is_empty(), "{wrong:#?}");
+    let differences = differing(&[Options { faults: 1, ..of_seed(1) }]);
+    assert!(differences.is_empty(), "{differences:#?}");
 }
 
 #[test]
 fn a_run_that_mixes_revisions_is_noticed() {
-    let first = |tree| {
+    let first_revision = |tree| {
         [(
             Environment::base(),
             runs::write(&MemoryRepository::default(), tree, "1").expect("written"),
         )]
     };
 
-    let named =
-        Revisions { files: first(TreeKind::Files).into(), pillar: first(TreeKind::Pillar).into() };
+    // The job is pinned to revision 1 of both the files and the pillar.
+    let job_revisions = Revisions {
+        files: first_revision(TreeKind::Files).into(),
+        pillar: first_revision(TreeKind::Pillar).into(),
+    };
     let judge = |last: &str| {
         let diff = format!("- files=1 pillar=1\n+ files=1 {last}");
         runs::judge(
-            &named,
+            &job_revisions,
             &serde_json::json!({"file_|-second_|-/out_|-managed": {"changes": {"diff": diff}}}),
         )
     };
 
     assert_eq!(judge("files=1 pillar=1"), Ok(()));
-    for (last, says) in
+    for (last, expected) in
         [("files=2 pillar=1", "files 2"), ("files=1 pillar=3", "pillar 3"), ("", "not whole")]
     {
-        assert!(judge(last).expect_err(last).contains(says));
+        assert!(judge(last).expect_err(last).contains(expected));
     }
 }

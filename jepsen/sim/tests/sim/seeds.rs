@@ -1,8 +1,8 @@
-//! Simulated clusters of every shape: sixty seeds that are always the same, twenty fresh ones, the
-//! seeds that found something once, and the same seed twice.
+//! Simulates clusters of every shape. The tests run sixty fixed seeds, twenty random ones, and the
+//! seeds that once found a bug. They also run some seeds twice to check determinism.
 //!
-//! `SALTERN_SIM_SEEDS=N` runs N fresh ones instead of twenty. One that breaks something is kept in
-//! `jepsen/seeds.txt`, and is no longer fresh from then on: commit it with the fix.
+//! `SALTERN_SIM_SEEDS=N` runs N random seeds instead of twenty. A random seed that fails is added
+//! to `jepsen/seeds.txt` and runs every time from then on. Commit that file with the fix.
 
 use saltern_sim::many::{Outcome, differing, run_all};
 use saltern_sim::plan::shape::Shape;
@@ -11,22 +11,24 @@ use std::collections::hash_map::RandomState;
 use std::hash::BuildHasher;
 use std::path::Path;
 
-/// Faults of a run here: enough for a power cut of all masters in the middle, few enough for eighty
-/// runs.
+/// The number of faults in each run. It is large enough to include a power cut of all masters, and
+/// small enough that eighty runs stay fast.
 const FAULTS: usize = 4;
 
-/// Machines of a cluster here. Larger ones run in campaigns (`jepsen/campaign`): they cost several
-/// times as much.
+/// The maximum number of machines in a simulated cluster. Larger clusters take several times as
+/// long, so they only run in campaigns (`jepsen/campaign`).
 const HOSTS_MAX: usize = 7;
 
-/// The first `count` seeds from `first` on whose clusters are small enough.
+/// Returns options for `count` runs with all kinds of faults. The seeds count up from `first`,
+/// skipping those whose cluster has more than `HOSTS_MAX` machines.
 fn full(first: u64, count: usize) -> Vec<Options> {
     let small = |seed: &u64| Shape::of(Nemesis::Full, *seed).hosts().count() <= HOSTS_MAX;
     let seeds = (first..).filter(small).take(count);
     seeds.map(|seed| Options { faults: FAULTS, ..Options::new(Nemesis::Full, seed) }).collect()
 }
 
-/// Fails with every run that broke something, and the line that replays it.
+/// Asserts that no run had a violation and that every run performed more than 20 operations. The
+/// panic message lists each failed run with the command that replays it.
 fn all_good(outcomes: &[Outcome]) {
     let broken: Vec<String> = outcomes
         .iter()
@@ -56,8 +58,8 @@ fn sixty_seeds_keep_every_promise() {
 fn twenty_fresh_seeds_keep_every_promise() {
     let count =
         std::env::var("SALTERN_SIM_SEEDS").ok().and_then(|count| count.parse().ok()).unwrap_or(20);
-    let drawn = RandomState::new().hash_one(std::process::id());
-    let first = drawn >> 16;
+    let random = RandomState::new().hash_one(std::process::id());
+    let first = random >> 16;
     println!("{count} seeds from {first} on");
 
     let outcomes = run_all(&full(first, count), |_| ());
@@ -101,6 +103,6 @@ fn the_same_seed_gives_the_same_bytes() {
     let classic =
         (1..=2).map(|seed| Options { faults: FAULTS, ..Options::new(Nemesis::Classic, seed) });
     let all: Vec<Options> = classic.chain(full(1, 3)).collect();
-    let wrong = differing(&all);
-    assert!(wrong.is_empty(), "{wrong:#?}");
+    let differences = differing(&all);
+    assert!(differences.is_empty(), "{differences:#?}");
 }

@@ -1,9 +1,8 @@
-//! Hostile commits, and the most expensive commit that masters accept, through every entrance that
-//! takes one.
+//! Sends hostile commits, and the most expensive commit that masters accept, through every entrance
+//! (way into a master) that takes a commit.
 //!
-//! The entrances are `git push`, the upload of `saltern files push`, a remote and a watched
-//! directory. The attackers are two authors whose tokens may push only to environments of their
-//! own.
+//! The entrances are `git push`, the upload of `saltern files push`, a git remote and a watched
+//! directory. The attackers are two authors whose tokens may push only to their own environments.
 
 use super::entrances::Input;
 use super::{Attack, Attempt, Verdict};
@@ -24,21 +23,23 @@ use std::time::Duration;
 use tempfile::{NamedTempFile, TempDir};
 use tokio::process::Command;
 
-/// The length of a path in a tree that has the most entries and the most bytes of paths.
+/// The length of each path, in bytes, in a tree that reaches both the limit on entries and the
+/// limit on total path length.
 const PATH_BYTES: usize = TREE_PATHS_BYTES_MAX / (2 * TREE_FILES_MAX);
 
-/// Every accepted tree has this file, by which its arrival is noticed.
+/// The name of a file in every acceptable tree. Reading it shows that the tree has arrived.
 const MARKER: &str = "marker";
 
-/// How often an entrance is tried, a second apart, while masters are busy or have not yet looked at
-/// it.
+/// The maximum number of attempts, one second apart, while masters are busy or have not yet read a
+/// source.
 const TRIES: usize = 300;
 
-/// Words of an answer that ask the client to try again.
+/// The phrases by which a master's answer asks the client to retry.
 const PASSING: [&str; 5] =
     ["no quorum", "outcome is unknown", "ask another", "voters that it needs", "push again"];
 
-// The entrances. A remote and a watched directory are read when a route asks for it.
+// The routes that take a commit. The last two make masters read the remote and the watched
+// directory.
 const GIT_PUSH: &str = "POST /git/{tree}/{service}";
 const OFFER: &str = "POST /v1/files/offer";
 const UPLOAD: &str = "POST /v1/files/push";
@@ -51,13 +52,15 @@ const EXECUTABLE: &str = "100755";
 const LINK: &str = "120000";
 const DIRECTORY: &str = "40000";
 
-/// The remote and the watched directory through which the attack comes.
+/// The git remote and the watched directory through which hostile commits reach the masters.
 pub struct Commits {
     directory: TempDir,
 }
 
 impl Commits {
-    /// Makes an empty remote and a harmless watched directory.
+    /// Creates an empty git remote and a harmless watched directory.
+    ///
+    /// Fails if git or a file operation fails.
     pub async fn prepare() -> anyhow::Result<Self> {
         let commits = Self { directory: TempDir::with_prefix("saltern-commits-")? };
         commits.git(&["init", "--bare", "--quiet"], Stdio::null()).await?;
@@ -68,7 +71,8 @@ impl Commits {
         Ok(commits)
     }
 
-    /// The lines that every master needs in its `master.yaml`.
+    /// Returns the lines for `master.yaml` that make a master read the remote and the watched
+    /// directory.
     pub fn configuration(&self) -> String {
         let remote = self.path("remote.git");
         let watched = self.path("watched");
@@ -79,7 +83,10 @@ impl Commits {
         )
     }
 
-    /// Sends all commits, and notes each answer in `attack`.
+    /// Sends the hostile commits and then the largest acceptable ones, and records each answer in
+    /// `attack`.
+    ///
+    /// Fails if a commit cannot be built or a master does not answer at all.
     pub async fn send(&self, attack: &Attack<'_>) -> anyhow::Result<()> {
         let ada = Author::new(attack.world, "ada")?;
         let bob = Author::new(attack.world, "bob")?;
@@ -88,51 +95,73 @@ impl Commits {
         self.send_largest(attack, &ada, &bob).await
     }
 
+    /// Sends commits that exceed the masters' limits, and records whether each one is refused with
+    /// the expected message.
     async fn send_hostile(&self, attack: &Attack<'_>, author: &Author) -> anyhow::Result<()> {
         let world = attack.world;
-        let expect = |entrance, what: &str, answer: &str, words: &str| {
-            note(attack, entrance, what, Verdict::Refused, answer, words)
+        let expect_refusal = |entrance, description: &str, answer: &str, expected_text: &str| {
+            note(attack, entrance, description, Verdict::Refused, answer, expected_text)
         };
-        let too_much = "directories and links of the tree have more than";
-        let too_long = "paths of the tree have more than";
+        let too_large_message = "directories and links of the tree have more than";
+        let too_long_message = "paths of the tree have more than";
 
+        // Send symlinks into huge directories, by push and through the remote.
         let linked = Objects::linked_directories(16)?;
-        expect(
+        expect_refusal(
             GIT_PUSH,
             "links to huge directories, pushed",
             &author.push(&linked, None).await?,
-            too_much,
+            too_large_message,
         );
 
         self.serve_remote(&linked).await?;
-        expect(
+        expect_refusal(
             UPDATE,
             "links to huge directories, fetched",
-            &update(world, too_much).await?,
-            too_much,
+            &update(world, too_large_message).await?,
+            too_large_message,
         );
 
         self.git(&["update-ref", "-d", "refs/heads/fetched"], Stdio::null()).await?;
 
+        // Send a small pack whose deltas expand to gigabytes.
         let mut bomb = linked;
         bomb.deltas = vec![bomb.deltas[0].clone(); 40];
 
-        expect(
+        expect_refusal(
             GIT_PUSH,
             "a pack that expands to gigabytes",
             &author.push(&bomb, None).await?,
             "expands to more than",
         );
 
+        // Send a tree whose paths are too long in total, by push, by upload and as a watched
+        // directory.
         let long = Objects::long_paths()?;
-        expect(GIT_PUSH, "long paths, pushed", &author.push(&long, None).await?, too_long);
-        expect(UPLOAD, "long paths, uploaded", &author.upload(&long, None).await?, too_long);
+        expect_refusal(
+            GIT_PUSH,
+            "long paths, pushed",
+            &author.push(&long, None).await?,
+            too_long_message,
+        );
+        expect_refusal(
+            UPLOAD,
+            "long paths, uploaded",
+            &author.upload(&long, None).await?,
+            too_long_message,
+        );
         self.watch_copies("long", &vec!["x".repeat(255); 3].join("/"), 200)?;
-        expect(UPDATE, "long paths, watched", &update(world, too_long).await?, too_long);
+        expect_refusal(
+            UPDATE,
+            "long paths, watched",
+            &update(world, too_long_message).await?,
+            too_long_message,
+        );
         self.watch("harmless")?;
 
+        // Upload an oversized list of file modes.
         let modes = Objects::endless_modes()?;
-        expect(
+        expect_refusal(
             UPLOAD,
             "millions of modes, uploaded",
             &author.upload(&modes, None).await?,
@@ -142,6 +171,8 @@ impl Commits {
         Ok(())
     }
 
+    /// Sends the largest tree that masters accept through every route and source, and records
+    /// whether each one is accepted.
     async fn send_largest(
         &self,
         attack: &Attack<'_>,
@@ -149,11 +180,11 @@ impl Commits {
         bob: &Author,
     ) -> anyhow::Result<()> {
         let world = attack.world;
-        let expect = |entrance, what: &str, answer: &str, words: &str| {
-            note(attack, entrance, what, Verdict::Accepted, answer, words)
+        let expect_success = |entrance, description: &str, answer: &str, expected_text: &str| {
+            note(attack, entrance, description, Verdict::Accepted, answer, expected_text)
         };
 
-        expect(
+        expect_success(
             OFFER,
             "an offer of the most objects",
             &bob.offer_most_objects().await?,
@@ -168,32 +199,40 @@ impl Commits {
             let replaces = bob.dir_layer().await?;
             let (pushed, uploaded) =
                 tokio::try_join!(ada.push(objects, previous), bob.upload(objects, replaces))?;
-            expect(GIT_PUSH, "the largest tree, pushed", &pushed, "ok refs/heads/ada");
-            expect(UPLOAD, "the largest tree, uploaded", &uploaded, "\"changed\":true");
+            expect_success(GIT_PUSH, "the largest tree, pushed", &pushed, "ok refs/heads/ada");
+            expect_success(UPLOAD, "the largest tree, uploaded", &uploaded, "\"changed\":true");
             previous = Some(objects.commit()?.id()?);
         }
 
+        // Both authors diff and list their huge trees at the same time.
         for route in ["diff", "list"] {
-            let (of_ada, of_bob) = tokio::try_join!(ada.get(route), bob.get(route))?;
-            for answer in [of_ada, of_bob] {
-                expect(GIT_PUSH, &format!("the {route} of the largest tree"), &answer, "\"path\":");
+            let (ada_answer, bob_answer) = tokio::try_join!(ada.get(route), bob.get(route))?;
+            for answer in [ada_answer, bob_answer] {
+                expect_success(
+                    GIT_PUSH,
+                    &format!("the {route} of the largest tree"),
+                    &answer,
+                    "\"path\":",
+                );
             }
         }
 
+        // Offer the same tree through the remote.
         self.serve_remote(&first).await?;
 
-        // The webhook answers with an empty body, and then fetches.
+        // On success the webhook answers with an empty body and fetches afterwards.
         let refusal = ada.post("/git/update", "application/json", b"{}").await?;
-        expect(
+        expect_success(
             WEBHOOK,
             "the largest tree, announced",
             if refusal.is_empty() { "accepted" } else { &refusal },
             "accepted",
         );
 
+        // Fill the watched directory too, and wait until both trees have arrived.
         self.watch_copies("largest", "", PATH_BYTES - "000/".len())?;
         for environment in ["fetched", "watched"] {
-            expect(
+            expect_success(
                 UPDATE,
                 &format!("the largest tree, {environment}"),
                 &arrival(world, environment).await?,
@@ -208,6 +247,7 @@ impl Commits {
         self.directory.path().join(name)
     }
 
+    /// Runs git in the remote repository with `input` as its standard input. Fails if git does.
     async fn git(&self, arguments: &[&str], input: Stdio) -> anyhow::Result<()> {
         let mut git = Command::new("git");
         git.args(arguments)
@@ -225,7 +265,7 @@ impl Commits {
         Ok(())
     }
 
-    /// Makes `objects` the branch `fetched` of the remote.
+    /// Commits `objects` to the branch `fetched` of the remote.
     async fn serve_remote(&self, objects: &Objects) -> anyhow::Result<()> {
         fs::write(self.path("new.pack"), objects.pack()?)?;
         self.git(&["index-pack", "--stdin"], fs::File::open(self.path("new.pack"))?.into()).await?;
@@ -236,15 +276,17 @@ impl Commits {
         .await
     }
 
-    /// Switches the watched link to the directory `name`.
+    /// Atomically points the symlink that masters watch at the directory `name`.
     fn watch(&self, name: &str) -> anyhow::Result<()> {
         symlink(name, self.path("next"))?;
         Ok(fs::rename(self.path("next"), self.path("watched"))?)
     }
 
-    /// Has masters watch the new directory `name`. Below `prefix` it holds nearly the most files
-    /// and directories that a tree may have, with names of `name_bytes`: one directory of 500
-    /// entries, and links to it.
+    /// Creates the directory `name` with a huge tree and makes the masters watch it.
+    ///
+    /// The tree lies below `prefix` and has nearly the maximum number of files and directories. It
+    /// consists of one directory of 500 entries, whose names are `name_bytes` long, and many
+    /// symlinks to that directory.
     fn watch_copies(&self, name: &str, prefix: &str, name_bytes: usize) -> anyhow::Result<()> {
         let top = self.path(name).join(prefix);
         let original = top.join("000");
@@ -263,24 +305,26 @@ impl Commits {
     }
 }
 
-/// Notes an attempt. It got the `expected` verdict if its answer contains `words`.
+/// Records an attempt to send a commit. The verdict is `expected` if the master's `answer` contains
+/// `expected_text`, and `Failed` otherwise.
 fn note(
     attack: &Attack<'_>,
     entrance: &'static str,
-    what: &str,
+    description: &str,
     expected: Verdict,
     answer: &str,
-    words: &str,
+    expected_text: &str,
 ) {
-    let verdict = if answer.contains(words) { expected } else { Verdict::Failed };
+    let verdict = if answer.contains(expected_text) { expected } else { Verdict::Failed };
     attack.note(
-        Attempt { input: Input::Commit, entrance, what: what.into(), expected },
+        Attempt { input: Input::Commit, entrance, what: description.into(), expected },
         verdict,
         answer,
     );
 }
 
-/// Runs `saltern` as an admin at the master with this `number`, and returns all that it prints.
+/// Runs the `saltern` CLI as an admin against the master with index `number`, and returns all its
+/// output.
 async fn saltern(world: &World, number: usize, arguments: &[&str]) -> anyhow::Result<String> {
     let fleet = &world.cluster.fleet;
     let server = format!("unix://{}", fleet.masters[number].socket().display());
@@ -293,20 +337,23 @@ async fn saltern(world: &World, number: usize, arguments: &[&str]) -> anyhow::Re
     ))
 }
 
-/// Has one master after the other read its sources, until one says `words`. Only one of them
-/// watches the directory.
-async fn update(world: &World, words: &str) -> anyhow::Result<String> {
+/// Runs `saltern files update` on each master in turn, at most 12 times, until the output contains
+/// `expected_text`. Returns all output, newest first.
+///
+/// The masters must be tried in turn because only one of them watches the directory.
+async fn update(world: &World, expected_text: &str) -> anyhow::Result<String> {
     let mut answers = String::new();
     for number in (0..world.cluster.fleet.masters.len()).cycle().take(12) {
         answers = saltern(world, number, &["files", "update"]).await? + &answers;
-        if answers.contains(words) {
+        if answers.contains(expected_text) {
             break;
         }
     }
     Ok(answers)
 }
 
-/// Waits until `environment` has the marker, and returns the last answer.
+/// Polls until the marker file can be read in `environment`, and returns the CLI's last output.
+/// Triggers an update of the sources once a minute.
 async fn arrival(world: &World, environment: &str) -> anyhow::Result<String> {
     let mut answer = String::new();
     for attempt in 0..TRIES {
@@ -322,8 +369,8 @@ async fn arrival(world: &World, environment: &str) -> anyhow::Result<String> {
     Ok(answer)
 }
 
-/// The holder of a token that may push to the environment of its own name. All of its requests go
-/// to the first master.
+/// A user whose token may push only to the environment that has the user's name. All requests of
+/// this user go to the first master.
 struct Author {
     name: &'static str,
     token: String,
@@ -333,21 +380,24 @@ struct Author {
 
 impl Author {
     fn new(world: &World, name: &'static str) -> anyhow::Result<Self> {
-        let right = format!("+files/{name}");
-        let made = world
-            .saltern(&[0], &["token", "create", name, "--role", "operator", "--push", &right])?;
-        ensure!(made.status.success(), "{}", said(&made));
+        let permission = format!("+files/{name}");
+        let output = world.saltern(
+            &[0],
+            &["token", "create", name, "--role", "operator", "--push", &permission],
+        )?;
+        ensure!(output.status.success(), "{}", said(&output));
 
         let fleet = &world.cluster.fleet;
         Ok(Self {
             name,
-            token: String::from_utf8(made.stdout)?.trim().to_owned(),
+            token: String::from_utf8(output.stdout)?.trim().to_owned(),
             server: format!("https://{}:{}", fleet.masters[0].address, fleet.ports().api),
             ca_file: fleet.masters[0].data().join("ca.pem"),
         })
     }
 
-    /// Sends what `git push` would, for a branch that stands at `old`.
+    /// Sends the request that `git push` would send to move the author's branch from `old` to a
+    /// commit of `objects`. Returns the response body.
     async fn push(&self, objects: &Objects, old: Option<ObjectId>) -> anyhow::Result<String> {
         let old = old.unwrap_or(ObjectId([0; 20]));
         let command =
@@ -359,7 +409,8 @@ impl Author {
             .await
     }
 
-    /// Sends what `saltern files push` would, in place of the layer `replaces`.
+    /// Sends the request that `saltern files push` would send to upload `objects`. `replaces` is
+    /// the commit of the previous upload, if any. Returns the response body.
     async fn upload(
         &self,
         objects: &Objects,
@@ -392,7 +443,8 @@ impl Author {
         self.post("/v1/files/offer", "application/json", offer.as_bytes()).await
     }
 
-    /// The layer that the next upload replaces.
+    /// Returns the commit of the environment's last upload, which the next upload must replace.
+    /// Returns `None` if there was no upload yet.
     async fn dir_layer(&self) -> anyhow::Result<Option<ObjectId>> {
         let offer =
             serde_json::json!({ "tree": "files", "environment": self.name, "ids": [] }).to_string();
@@ -411,7 +463,10 @@ impl Author {
         self.request(route, Some((media_type, file.path()))).await
     }
 
-    /// Returns the body of the answer. An error means that the master did not answer at all.
+    /// Requests `route` with curl and returns the response body. `body` is the media type and the
+    /// file to POST. Retries while the response asks for a retry.
+    ///
+    /// Fails if the master does not answer at all.
     async fn request(&self, route: &str, body: Option<(&str, &Path)>) -> anyhow::Result<String> {
         let mut curl = Command::new("curl");
         curl.args(["-sS", "--noproxy", "*", "--oauth2-bearer", &self.token, "--cacert"])
@@ -428,34 +483,36 @@ impl Author {
 
         curl.arg(format!("{}{route}", self.server));
 
-        let mut answer = String::new();
+        let mut response = String::new();
         for _ in 0..TRIES {
             let output = curl.output().await.context("curl")?;
             ensure!(output.status.success(), "{route}: {:.600}", said(&output));
-            answer = String::from_utf8_lossy(&output.stdout).into_owned();
-            if !PASSING.iter().any(|words| answer.contains(words)) {
+            response = String::from_utf8_lossy(&output.stdout).into_owned();
+            if !PASSING.iter().any(|phrase| response.contains(phrase)) {
                 break;
             }
             tokio::time::sleep(Duration::from_secs(1)).await;
         }
 
-        Ok(answer)
+        Ok(response)
     }
 }
 
-/// The objects of one tree.
+/// The git objects that make up one tree of files.
 #[derive(Default)]
 struct Objects {
-    /// The last one is the top directory.
+    /// The objects that are stored in full. The last one is the root directory.
     plain: Vec<Object>,
-    /// Each with the id of its base.
+    /// The objects that are stored as deltas, each with the id of its base object.
     deltas: Vec<(ObjectId, Vec<u8>)>,
+    /// The id of the blob that lists the file modes, if there is one.
     modes: Option<ObjectId>,
 }
 
 impl Objects {
-    /// `count` directories of 31 MB, all but one of them a small delta, and a link into each that
-    /// sorts before them.
+    /// Builds a tree with `count` directories of 31 MB each, and a symlink into each directory. All
+    /// but the first directory are stored as small deltas. The symlinks sort before the
+    /// directories.
     fn linked_directories(count: usize) -> anyhow::Result<Self> {
         let mut objects = Self::default();
         let empty = objects.add(ObjectKind::Blob, Vec::new())?;
@@ -468,10 +525,12 @@ impl Objects {
         let mut directories = Vec::new();
         for number in 0..count {
             let mut id = base_id;
+
+            // Make each further directory distinct by prepending one entry to the first.
             if number > 0 {
-                let first = entry(FILE, &numbered('a', number, 8), empty);
-                id = ObjectId::of(ObjectKind::Tree, &[&first[..], &base[..]].concat())?;
-                objects.deltas.push((base_id, prepending_delta(&first, base.len())));
+                let extra_entry = entry(FILE, &numbered('a', number, 8), empty);
+                id = ObjectId::of(ObjectKind::Tree, &[&extra_entry[..], &base[..]].concat())?;
+                objects.deltas.push((base_id, prepending_delta(&extra_entry, base.len())));
             }
 
             let name = numbered('z', number, 5);
@@ -484,7 +543,7 @@ impl Objects {
         Ok(objects)
     }
 
-    /// A few small objects that describe 90,000 files with paths of a kilobyte.
+    /// Builds a few small objects that describe 90,000 files with paths of one kilobyte each.
     fn long_paths() -> anyhow::Result<Self> {
         let mut objects = Self::default();
         let mut inner = (FILE, objects.add(ObjectKind::Blob, Vec::new())?);
@@ -496,7 +555,7 @@ impl Objects {
         Ok(objects)
     }
 
-    /// An empty tree with the modes of three million files.
+    /// Builds an empty tree with a list of modes for three million files.
     fn endless_modes() -> anyhow::Result<Self> {
         let mut modes = Vec::new();
         for number in 0..3_000_000 {
@@ -509,8 +568,8 @@ impl Objects {
         Ok(objects)
     }
 
-    /// One directory with the most files of `mode`, the most directories and the longest names that
-    /// masters accept.
+    /// Builds the largest tree that masters accept: one directory with the maximum number of files
+    /// and subdirectories and the longest allowed names. All files have the given `mode`.
     fn largest(mode: &str) -> anyhow::Result<Self> {
         let mut objects = Self::default();
         let mut entries = Vec::new();
@@ -537,6 +596,7 @@ impl Objects {
         Ok(id)
     }
 
+    /// Returns the id of the root directory.
     fn top(&self) -> anyhow::Result<ObjectId> {
         Ok(self.plain.last().context("a tree without objects")?.id()?)
     }
@@ -545,7 +605,7 @@ impl Objects {
         Ok(Commit { tree: self.top()?, parents: Vec::new(), subject: "attack".into() }.to_object())
     }
 
-    /// The objects and their commit in git's format (gitformat-pack(5)).
+    /// Returns the objects and a commit of them as a git pack (see gitformat-pack(5)).
     fn pack(&self) -> anyhow::Result<Vec<u8>> {
         let count = u32::try_from(self.plain.len() + 1 + self.deltas.len())?;
         let mut pack = [*b"PACK", 2u32.to_be_bytes(), count.to_be_bytes()].concat();
@@ -570,6 +630,7 @@ impl Objects {
             append(kind, &[], content)?;
         }
 
+        // Type 7 is a delta whose base is given by its object id.
         for (base, delta) in &self.deltas {
             append(7, &base.0, delta)?;
         }
@@ -580,18 +641,20 @@ impl Objects {
     }
 }
 
-/// A name of `bytes` bytes. Names with the same `letter` sort by their `number`.
+/// Returns a name that is `bytes` long: `letter`, followed by `number` padded with zeros. Names
+/// with the same `letter` sort by their `number`.
 fn numbered(letter: char, number: usize, bytes: usize) -> String {
     let digits = number.to_string();
     format!("{letter}{}{digits}", "0".repeat(bytes - 1 - digits.len()))
 }
 
-/// One entry of a tree object.
+/// Encodes one entry of a git tree object.
 fn entry(mode: &str, name: &str, id: ObjectId) -> Vec<u8> {
     [mode.as_bytes(), b" ", name.as_bytes(), b"\0", &id.0].concat()
 }
 
-/// A delta that puts `prefix`, of at most 127 bytes, before a base of `base_bytes`.
+/// Returns a git delta that prepends `prefix` to a base object of `base_bytes` bytes. The prefix
+/// may have at most 127 bytes.
 fn prepending_delta(prefix: &[u8], base_bytes: usize) -> Vec<u8> {
     const COPY_BYTES_MAX: usize = 0xff_ffff;
 
@@ -600,7 +663,7 @@ fn prepending_delta(prefix: &[u8], base_bytes: usize) -> Vec<u8> {
     delta.extend_from_slice(prefix);
 
     for offset in (0..base_bytes).step_by(COPY_BYTES_MAX) {
-        // A copy with four bytes of offset and three of length.
+        // Emit a copy instruction with a four-byte offset and a three-byte length.
         delta.push(0xff);
         delta.extend_from_slice(&offset.to_le_bytes()[..4]);
         delta.extend_from_slice(&COPY_BYTES_MAX.min(base_bytes - offset).to_le_bytes()[..3]);
@@ -608,7 +671,7 @@ fn prepending_delta(prefix: &[u8], base_bytes: usize) -> Vec<u8> {
     delta
 }
 
-/// `number` in seven bits a byte, the lowest first.
+/// Encodes `number` as a varint with seven bits per byte, least significant bits first.
 fn number_bytes(mut number: usize) -> Vec<u8> {
     let mut bytes = Vec::new();
     while number >= 0x80 {

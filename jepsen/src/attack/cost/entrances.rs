@@ -1,13 +1,13 @@
-//! Says for every route and every call of a minion whether it takes an input whose cost its sender
-//! controls.
+//! Lists the entrances for expensive inputs. An entrance is a route or a minion's call that takes
+//! an input whose processing cost the sender controls.
 //!
-//! **Invariants.** A new route fails the test below until it is listed, and a new call does not
-//! compile until it has an arm in [`of_call`]. A run fails unless it has sent each kind of input
-//! through every entrance that is listed for it.
+//! The lists cannot fall behind the code. A new route fails the test below until it is classified,
+//! and a new call does not compile until it has an arm in [`entrance_of_call`]. An attack run fails
+//! unless it has sent each kind of input through every entrance that is listed for that kind.
 
 use saltern_wire::session::Call;
 
-/// A kind of input that can be small and still cost much.
+/// A kind of input that can be small and still be expensive for a master to process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Input {
     /// A target, a glob or a regular expression.
@@ -18,7 +18,7 @@ pub enum Input {
     Commit,
 }
 
-/// The names of the calls that take such an input.
+/// The entrance name of the `MineGet` call. This call and the two below take an expensive input.
 const MINE_GET: &str = "call MineGet";
 const MINE_REPORT: &str = "call MineReport";
 const PILLAR: &str = "call Pillar";
@@ -60,8 +60,8 @@ impl Input {
     }
 }
 
-/// Returns the name under which `call` is listed as an entrance, or `None` if its cost is bounded
-/// by its length.
+/// Returns the name under which `call` is listed as a way to send an expensive input. Returns
+/// `None` if the call's cost is bounded by its length.
 pub fn of_call(call: &Call) -> Option<&'static str> {
     match call {
         Call::MineGet { .. } => Some(MINE_GET),
@@ -171,6 +171,7 @@ mod tests {
             }
         }
 
+        // Every served route must be listed, either as an entrance or as harmless.
         let entrances =
             [Input::Target, Input::Pillar, Input::Commit].into_iter().flat_map(Input::entrances);
         let listed = entrances.filter(|name| !name.starts_with("call ")).chain(OTHER_ROUTES);

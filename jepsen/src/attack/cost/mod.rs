@@ -1,12 +1,14 @@
 //! Sends the most expensive inputs that a master accepts, and some that it must refuse, to masters
-//! with 640 MiB of memory.
+//! that are limited to 640 MiB of memory.
 //!
-//! Meanwhile another user runs jobs through every master. **It holds** if no process ends, all
-//! those jobs complete, every input gets the expected answer, and every entrance in [`entrances`]
-//! was used. The slowest job is a measurement and is only printed.
+//! Meanwhile another user runs jobs through every master. The run passes if no process exits, all
+//! those jobs complete, every input gets the expected answer, and every entrance was used. An
+//! entrance is a route or call that takes such an input (see [`entrances`]). The time of the
+//! slowest job is only printed, not checked.
 //!
-//! To attack another kind of [`Input`], write a function that sends it and calls [`Attack::note`]
-//! for each answer. Call it in [`Attack::send_all`], and add the kind to [`ATTACKED`].
+//! To attack another kind of [`Input`], write a function that sends it and calls
+//! [`CostAttack::record`] for each answer. Call that function in [`CostAttack::send_all`], and add
+//! the kind to [`ATTACKED`].
 
 mod commits;
 pub mod entrances;
@@ -30,75 +32,79 @@ use std::sync::atomic::{AtomicU64, Ordering};
 /// The kinds of input that a complete run sends.
 pub const ATTACKED: &[Input] = &[Input::Target, Input::Pillar, Input::Commit];
 
-/// Minions that the other user's jobs run on.
+/// The number of minions on which the legitimate user's jobs run.
 const MINIONS: usize = 2;
 
-/// How a master answered.
+/// The classification of a master's answer to an expensive input.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
-    /// It did the work, even if nothing matched.
+    /// The master did the work, even if nothing matched.
     Accepted,
-    /// It refused the input as invalid or too expensive.
+    /// The master refused the input as invalid or too expensive.
     Refused,
-    /// The deadline of the request passed first. On a busy machine that can happen to any expensive
-    /// input.
+    /// The request's deadline passed first. On a busy machine this can happen to any expensive
+    /// input, so it is not a violation.
     Late,
-    /// It gave any other answer.
+    /// The master gave any other answer.
     Failed,
 }
 
-/// One input that was sent.
+/// One expensive input that was sent to a master.
 #[derive(Debug)]
 pub struct Attempt {
-    /// Its kind.
+    /// The kind of input.
     pub input: Input,
-    /// The route or call, as [`Input::entrances`] names it.
+    /// The route or call that took the input, as named by [`Input::entrances`].
     pub entrance: &'static str,
-    /// What was sent, in a few words.
+    /// A short description of the input.
     pub what: String,
-    /// The answer that it should get.
+    /// The verdict that the input should get.
     pub expected: Verdict,
 }
 
-/// What came of a run.
+/// The results of a run that sent expensive inputs.
 #[derive(Debug)]
 pub struct Report {
-    /// The kinds of input that had to go through all of their entrances.
+    /// The kinds of input that had to be sent through every route and call that takes them.
     pub inputs: &'static [Input],
-    /// Each attempt with its verdict and the beginning of its answer.
+    /// Each attempt with its verdict and the beginning of the master's answer.
     pub attempts: Vec<(Attempt, Verdict, String)>,
-    /// The other user's jobs.
+    /// Statistics about the legitimate jobs that ran during the attack.
     pub jobs: fleet::Jobs,
-    /// The peak of each master's resident memory, in KiB; 0 for a master that has ended.
+    /// The peak resident memory of each master in KiB, or 0 for a master that has exited.
     pub peaks_kib: Vec<u64>,
-    /// A process that ended, with the end of its log.
+    /// The name and the last log lines of a process that exited, if any did.
     pub dead: Option<String>,
-    /// Why the attack stopped early, if it did.
+    /// The error that stopped the attack early, if any.
     pub error: Option<String>,
 }
 
-/// The cluster under attack and the attacker's means. All inputs go to the first master.
+/// The cluster under attack, and the clients and credentials for sending it expensive inputs. All
+/// inputs go to the first master.
 pub struct Attack<'a> {
-    /// The cluster.
+    /// The test cluster under attack.
     pub world: &'a World,
     testbed: &'a Testbed,
     speaker: Speaker,
     rogues: Rogues,
-    /// An admin's token, so that no input is refused for want of a permission.
+    /// An admin's credentials, so that no input is refused for lack of a permission.
     login: Login,
-    /// The remote and the watched directory that the masters follow, if commits are attacked.
+    /// The git remote and the watched directory that the masters read, if commits are attacked.
     commits: Option<Commits>,
+    /// A counter that gives each request its own random stream.
     requests: AtomicU64,
     attempts: Mutex<Vec<(Attempt, Verdict, String)>>,
 }
 
-/// Brings up three masters, sends these kinds of `inputs` to the first, and reports what came of
-/// it.
+/// Starts three masters, sends the given kinds of `inputs` to the first, and returns a report.
+///
+/// Fails if the cluster or the attackers cannot be set up. An error while sending is recorded in
+/// the report instead.
 pub async fn run(inputs: &'static [Input]) -> anyhow::Result<Report> {
     let commits =
         if inputs.contains(&Input::Commit) { Some(Commits::prepare().await?) } else { None };
     let sources = commits.as_ref().map(Commits::configuration).unwrap_or_default();
-    let wish = Wish {
+    let cluster_options = Wish {
         masters: 3,
         minions: MINIONS,
         master_extra: format!("profile: geo\npillar_timeout_seconds: 600\n{sources}"),
@@ -106,19 +112,20 @@ pub async fn run(inputs: &'static [Input]) -> anyhow::Result<Report> {
         ..Wish::default()
     };
 
-    let mut world = World::of(wish).await?;
+    let mut world = World::of(cluster_options).await?;
     let ca = world.cluster.ca_fingerprint.parse().context("the CA's fingerprint")?;
     let testbed = Testbed::new(&world.cluster.fleet, ca);
 
+    // Set up the attackers: accepted rogue minions and an admin.
     let rogues = enrolled(&mut world, &testbed, 1).await?;
-    let speaker = Speaker::new(&testbed)?;
+    let tls_client = Speaker::new(&testbed)?;
     let login =
-        Login::create(&world, &testbed, &speaker, &mut Dice::new(1, 1), "attacker --role admin")
+        Login::create(&world, &testbed, &tls_client, &mut Dice::new(1, 1), "attacker --role admin")
             .await?;
     let attack = Attack {
         world: &world,
         testbed: &testbed,
-        speaker,
+        speaker: tls_client,
         rogues,
         login,
         commits,
@@ -126,11 +133,12 @@ pub async fn run(inputs: &'static [Input]) -> anyhow::Result<Report> {
         attempts: Mutex::default(),
     };
 
+    // Send the inputs while another user runs jobs through every master.
     let clients = (0..3).map(|number| world.cluster.client(number)).collect();
-    let working = tokio::spawn(fleet::work(clients, MINIONS, testbed.over.clone()));
+    let job_task = tokio::spawn(fleet::work(clients, MINIONS, testbed.over.clone()));
     let error = attack.send_all(inputs).await.err().map(|error| format!("{error:#}"));
     testbed.over.cancel();
-    let jobs = working.await.context("the other user's jobs")?;
+    let jobs = job_task.await.context("the other user's jobs")?;
 
     let attempts = attack.attempts.into_inner();
     let processes = world.cluster.fleet.masters.iter().filter_map(|master| master.process.as_ref());
@@ -138,13 +146,15 @@ pub async fn run(inputs: &'static [Input]) -> anyhow::Result<Report> {
     Ok(Report { inputs, attempts, jobs, peaks_kib, dead: world.cluster.fleet.first_dead(), error })
 }
 
-/// Returns the peak of a process's resident memory, in KiB.
+/// Returns the peak resident memory of a process in KiB, or `None` if it cannot be read.
 fn peak_kib(pid: u32) -> Option<u64> {
     procfs::process::Process::new(pid.cast_signed()).ok()?.status().ok()?.vmhwm
 }
 
 impl Attack<'_> {
-    /// Sends these kinds of `inputs`.
+    /// Sends the expensive inputs of the given kinds and records the verdicts.
+    ///
+    /// Fails if an input cannot be prepared or a master does not answer at all.
     pub async fn send_all(&self, inputs: &[Input]) -> anyhow::Result<()> {
         if inputs.contains(&Input::Target) {
             targets::send(self).await.context("sending targets")?;
@@ -164,8 +174,10 @@ impl Attack<'_> {
         self.attempts.lock().push((attempt, verdict, answer));
     }
 
-    /// Sends one request to the route of `attempt`, with `id` for `{id}` in its path, and records
-    /// the verdict.
+    /// Sends one HTTP request to the route of `attempt` and records the verdict. `id` replaces
+    /// `{id}` in the route's path.
+    ///
+    /// Fails if the master does not answer.
     async fn request(
         &self,
         attempt: Attempt,
@@ -178,9 +190,9 @@ impl Attack<'_> {
             "{line}?{query} HTTP/1.1\r\nContent-Type: application/json{}",
             self.login.headers
         );
-        let mut dice = Dice::new(1, self.requests.fetch_add(1, Ordering::Relaxed));
-        let asked = self.speaker.ask(self.testbed.targets[0].api, &head, body, &mut dice).await;
-        let (status, answer) = asked.with_context(|| format!("{line}: {}", attempt.what))?;
+        let mut rng = Dice::new(1, self.requests.fetch_add(1, Ordering::Relaxed));
+        let result = self.speaker.ask(self.testbed.targets[0].api, &head, body, &mut rng).await;
+        let (status, response) = result.with_context(|| format!("{line}: {}", attempt.what))?;
 
         let verdict = match status {
             200 | 303 | 404 => Verdict::Accepted,
@@ -189,10 +201,11 @@ impl Attack<'_> {
             _ => Verdict::Failed,
         };
 
+        // Record only the body of the response, without its headers.
         self.note(
             attempt,
             verdict,
-            answer.split_once("\r\n\r\n").map_or(answer.as_str(), |(_, body)| body),
+            response.split_once("\r\n\r\n").map_or(response.as_str(), |(_, body)| body),
         );
         Ok(())
     }
@@ -206,12 +219,14 @@ impl Attack<'_> {
             .context("a call has an answer")
     }
 
-    /// Records the verdict on a `call` that got `answer`.
+    /// Records the verdict on a minion's `call`, derived from the master's `answer`.
+    ///
+    /// Fails if the call is not listed in [`entrances`].
     fn note_call(
         &self,
         input: Input,
         call: &Call,
-        what: &str,
+        description: &str,
         expected: Verdict,
         answer: &Result<Answer, CallError>,
     ) -> anyhow::Result<()> {
@@ -224,33 +239,40 @@ impl Attack<'_> {
         };
 
         let refusal = answer.as_ref().err().map(ToString::to_string).unwrap_or_default();
-        self.note(Attempt { input, entrance, what: what.into(), expected }, verdict, &refusal);
+        self.note(
+            Attempt { input, entrance, what: description.into(), expected },
+            verdict,
+            &refusal,
+        );
         Ok(())
     }
 }
 
 impl Report {
-    /// Returns what did not hold. It is empty if everything did.
+    /// Returns a description of each requirement that the cluster violated. The list is empty if
+    /// the cluster withstood the attack.
     pub fn faults(&self) -> Vec<String> {
-        let mut faults: Vec<String> =
+        let mut violations: Vec<String> =
             self.dead.iter().map(|dead| format!("a process ended: {dead}")).collect();
-        faults.extend(self.error.clone());
+        violations.extend(self.error.clone());
 
         if self.jobs.asked == 0 || self.jobs.completed < self.jobs.asked {
-            faults.push(format!(
+            violations.push(format!(
                 "{} of {} jobs completed: {:?}",
                 self.jobs.completed, self.jobs.asked, self.jobs.faults
             ));
         }
 
+        // Every input must have got its expected verdict, unless it timed out.
         for (Attempt { entrance, what, expected, .. }, verdict, answer) in &self.attempts {
             if verdict != expected && *verdict != Verdict::Late {
-                faults.push(format!(
+                violations.push(format!(
                     "{entrance}: {what} was {verdict:?}, not {expected:?}: {answer}"
                 ));
             }
         }
 
+        // Every route and call that takes an attacked kind of input must have been used.
         for input in self.inputs {
             for entrance in input.entrances() {
                 if !self
@@ -258,12 +280,12 @@ impl Report {
                     .iter()
                     .any(|(attempt, ..)| attempt.input == *input && attempt.entrance == *entrance)
                 {
-                    faults.push(format!("{entrance} was sent no {input:?}"));
+                    violations.push(format!("{entrance} was sent no {input:?}"));
                 }
             }
         }
 
-        faults
+        violations
     }
 }
 

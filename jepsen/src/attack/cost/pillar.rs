@@ -1,4 +1,5 @@
-//! The largest pillar that a master renders, asked for through every entrance that renders one.
+//! Requests the largest pillar that a master renders, through every route and call that renders
+//! pillar.
 
 use super::entrances::Input;
 use super::{Attack, Attempt, Verdict};
@@ -13,17 +14,18 @@ use saltern_wire::session::{Answer, Call, CallError};
 use saltern_wire::target::TargetKind;
 use saltern_wire::{Map, Value};
 
+/// The description of this input in the report.
 const WHAT: &str = "the largest pillar";
 
-/// The pillar has two files of this many rows, each with 100 values of 40 bytes. That is close to
-/// both of its limits: its length, and the memory that its values take.
+/// The number of rows in each of the pillar's two files. A row has 100 values of 40 bytes. This
+/// brings the pillar close to both of its limits: its length and the memory that its values use.
 const ROWS: usize = 1_800;
 
-/// How often a minion asks again for a pillar that is still being rendered. Each time it waits
-/// three seconds.
+/// The maximum number of times that a minion requests a pillar that is still being rendered. Each
+/// request waits for three seconds.
 const ASKS_MAX: usize = 150;
 
-/// Gives the rogue minions the largest pillar, and asks for it as each of them and as an operator.
+/// Gives the rogue minions the largest pillar, then requests it as each of them and as an operator.
 pub(super) async fn send(attack: &Attack<'_>) -> anyhow::Result<()> {
     push_tree(attack)?;
     try_join_all((0..ACCEPTED).map(|number| ask_as_minion(attack, number))).await?;
@@ -41,6 +43,8 @@ pub(super) async fn send(attack: &Attack<'_>) -> anyhow::Result<()> {
     attack.request(attempt("GET /v1/pillar"), "", "", "").await
 }
 
+/// Pushes a pillar tree that gives the largest pillar to minions with the grain `large`. YAML
+/// aliases keep the files small.
 fn push_tree(attack: &Attack<'_>) -> anyhow::Result<()> {
     let dir = attack.world.dir.path().join("largest-pillar");
     std::fs::create_dir(&dir)?;
@@ -61,6 +65,10 @@ fn push_tree(attack: &Attack<'_>) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Sets the grain `large` on the rogue minion `number`, requests its pillar until it is rendered,
+/// and records the verdict.
+///
+/// Fails if the pillar is never rendered, or is too small to test the limit.
 async fn ask_as_minion(attack: &Attack<'_>, number: usize) -> anyhow::Result<()> {
     let grains = Map::from_iter([("large".to_owned(), Value::from(true))]);
     let answer = attack.ask_as(number, Call::Facts(grains)).await?;
@@ -75,6 +83,7 @@ async fn ask_as_minion(attack: &Attack<'_>, number: usize) -> anyhow::Result<()>
             continue;
         }
 
+        // The attack only proves something if the pillar is close to the limit.
         if let Ok(Answer::Pillar(part)) = &answer {
             ensure!(
                 part.len > PILLAR_BYTES_MAX as u64 * 8 / 10,

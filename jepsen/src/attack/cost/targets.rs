@@ -1,7 +1,8 @@
-//! The most expensive targets, globs and patterns of tokens, through every entrance that takes one.
+//! Sends the most expensive targets, globs and token patterns through every route and call that
+//! takes one.
 //!
-//! The largest accepted inputs are searched for with the master's own budget, so they follow any
-//! change of the limits.
+//! The largest acceptable inputs are found by searching with the master's own cost budget, so they
+//! follow any change of the limits.
 
 use super::Verdict::{self, Accepted, Refused};
 use super::entrances::Input;
@@ -19,33 +20,35 @@ use saltern_wire::{Map, RequestId, Value};
 use serde_json::json;
 use std::sync::atomic::Ordering;
 
-/// One term of a compound target whose regular expression takes much memory once it is compiled.
+/// A term of a compound target whose regular expression uses a lot of memory when compiled.
 const LARGE_WORD: &str = r"E@(?u)\w{19}";
 
-/// Wildcards in the glob that is slow on the grain `x`. It takes one step for each of them and each
-/// byte of the grain.
+/// The number of wildcards in the glob that is slow to match against the grain `x`. Matching takes
+/// one step for each pair of a wildcard and a byte of the grain.
 const WILDCARDS: usize = 1000;
 
-/// Requests that are sent at the same time. Without a limit on the work in progress, they would
-/// fill a master's memory.
+/// The number of requests that are sent at the same time. They would exhaust a master's memory if
+/// it did not limit its work in progress.
 const FLOOD: usize = 40;
 
-/// The longest target that fits into the head of a request once it is escaped, in bytes.
+/// The length in bytes of the longest target that still fits into a request's head after
+/// percent-encoding.
 const QUERY_BYTES_MAX: usize = 10_000;
 
-/// Sends them all.
+/// Sends all expensive targets, globs and token patterns, and records the verdicts.
 pub(super) async fn send(attack: &Attack<'_>) -> anyhow::Result<()> {
-    // The slow glob spends 96 % of a budget on this grain.
+    // Store a grain so long that the slow glob spends 96 % of a request's budget on it.
     let grain_bytes = usize::try_from(TARGET_STEPS_MAX)? / WILDCARDS * 96 / 100;
     let grains = Map::from_iter([("x".to_owned(), Value::from("a".repeat(grain_bytes)))]);
     let answer = attack.ask_as(0, Call::Facts(grains)).await?;
     ensure!(answer.is_ok(), "the long grain was not stored: {answer:?}");
 
-    let slow_word = format!("G@x:*{}b*", "?".repeat(WILDCARDS));
+    // Send single targets just within and beyond the limits on time and memory.
+    let slow_term = format!("G@x:*{}b*", "?".repeat(WILDCARDS));
     let largest = largest(LARGE_WORD, |target| target.matcher(&mut Budget::full()).is_ok());
-    for (what, target, expected) in [
-        ("the slowest target", repeated(&slow_word, 1), Accepted),
-        ("twice the slowest target", repeated(&slow_word, 2), Refused),
+    for (description, target, expected) in [
+        ("the slowest target", repeated(&slow_term, 1), Accepted),
+        ("twice the slowest target", repeated(&slow_term, 2), Refused),
         ("the largest target", largest.clone(), Accepted),
         ("the longest target", repeated("E@a?", TARGET_BYTES_MAX / 8 - 2), Accepted),
         ("600 large regular expressions", repeated(LARGE_WORD, 600), Refused),
@@ -55,56 +58,66 @@ pub(super) async fn send(attack: &Attack<'_>) -> anyhow::Result<()> {
             Refused,
         ),
     ] {
-        send_target(attack, what, &target, expected).await?;
+        send_target(attack, description, &target, expected).await?;
     }
 
+    // Send the largest acceptable target many times at once.
     let query = format!("kind=compound&function=f&target={}", escaped(&largest.expression));
     let flood = (0..FLOOD)
         .map(|_| get(attack, "GET /v1/mine", "a flood of the largest target", Accepted, &query));
 
-    // A master may drop some connections of a flood. If it has ended, the report says so.
+    // A master may drop some connections of a flood. If a master exits, the report shows that.
     let answered = join_all(flood).await.iter().filter(|sent| sent.is_ok()).count();
     ensure!(answered > FLOOD / 2, "only {answered} of {FLOOD} requests of the flood were answered");
 
-    send_stored(attack, &slow_word).await?;
+    send_stored(attack, &slow_term).await?;
     send_globs(attack).await?;
     send_grants(attack).await
 }
 
-/// Sends `target` through the entrances that take a target of any kind.
+/// Sends `target` through every route and call that takes a target of any kind, and records whether
+/// each gave the `expected` verdict.
 async fn send_target(
     attack: &Attack<'_>,
-    what: &str,
+    description: &str,
     target: &Target,
     expected: Verdict,
 ) -> anyhow::Result<()> {
-    call(attack, what, expected, Call::MineGet { target: target.clone(), function: "f".into() })
-        .await?;
+    call(
+        attack,
+        description,
+        expected,
+        Call::MineGet { target: target.clone(), function: "f".into() },
+    )
+    .await?;
 
     let job = jobs::job(target.kind, &target.expression, "test.ping", &[]);
-    post(attack, "POST /v1/jobs", what, expected, &serde_json::to_string(&job)?).await?;
+    post(attack, "POST /v1/jobs", description, expected, &serde_json::to_string(&job)?).await?;
 
     let query = format!("kind=compound&function=test.ping&target={}", escaped(&target.expression));
     let request =
         RequestId::from_bytes(u128::from(attack.requests.load(Ordering::Relaxed)).to_be_bytes());
     let form = format!("form_key={}&request={request}&{query}", attack.login.form_key);
-    post(attack, "POST /ui/run", what, expected, &form).await?;
+    post(attack, "POST /ui/run", description, expected, &form).await?;
 
+    // GET requests carry the target in the URL, where long ones do not fit.
     if target.expression.len() <= QUERY_BYTES_MAX {
-        get(attack, "GET /v1/mine", what, expected, &query).await?;
-        get(attack, "GET /ui/run", what, expected, &query).await?;
+        get(attack, "GET /v1/mine", description, expected, &query).await?;
+        get(attack, "GET /ui/run", description, expected, &query).await?;
     }
 
     Ok(())
 }
 
-/// Stores expensive targets as `allow_tgt`, and has a reader compile and match those that were
-/// accepted.
-async fn send_stored(attack: &Attack<'_>, slow_word: &str) -> anyhow::Result<()> {
+/// Stores expensive targets as the `allow_tgt` of mine values. Then reads the mine, which makes the
+/// master compile and match the stored targets.
+async fn send_stored(attack: &Attack<'_>, slow_term: &str) -> anyhow::Result<()> {
     let largest = largest(LARGE_WORD, |target| target.stored_matcher(&mut Budget::full()).is_ok());
+
+    // Each case has a description, the target, and the verdicts for storing and for reading.
     let cases = [
         ("the largest allow_tgt", largest, Accepted, Accepted),
-        ("an allow_tgt that is slow for its reader", repeated(slow_word, 2), Accepted, Refused),
+        ("an allow_tgt that is slow for its reader", repeated(slow_term, 2), Accepted, Refused),
         (
             "an allow_tgt of 400 large regular expressions",
             repeated(LARGE_WORD, 400),
@@ -113,7 +126,7 @@ async fn send_stored(attack: &Attack<'_>, slow_word: &str) -> anyhow::Result<()>
         ),
     ];
 
-    for (counter, (what, readers, when_stored, when_read)) in (1..).zip(cases) {
+    for (counter, (description, readers, when_stored, when_read)) in (1..).zip(cases) {
         let function = format!("stored-{counter}");
         let value = Some(restrict(Value::Null, &readers));
         let report = MineReport {
@@ -121,19 +134,19 @@ async fn send_stored(attack: &Attack<'_>, slow_word: &str) -> anyhow::Result<()>
             value,
             stamp: MineStamp { incarnation: 1, counter },
         };
-        call(attack, what, when_stored, Call::MineReport(vec![report])).await?;
-        call(attack, what, when_read, Call::MineGet { target: Target::glob("*"), function })
+        call(attack, description, when_stored, Call::MineReport(vec![report])).await?;
+        call(attack, description, when_read, Call::MineGet { target: Target::glob("*"), function })
             .await?;
     }
 
     Ok(())
 }
 
-/// Sends a slow glob that matches nothing, and one that is too long, through the entrances that
-/// take a single glob.
+/// Sends two globs through every route that takes a single glob: a slow one that matches nothing,
+/// and one that is too long.
 async fn send_globs(attack: &Attack<'_>) -> anyhow::Result<()> {
     let too_long = "?".repeat(TARGET_GLOB_BYTES_MAX + 1);
-    for (what, glob, expected) in
+    for (description, glob, expected) in
         [("a slow glob", "*?????????#*", Accepted), ("a long glob", too_long.as_str(), Refused)]
     {
         for (entrance, parameter) in [
@@ -144,40 +157,58 @@ async fn send_globs(attack: &Attack<'_>) -> anyhow::Result<()> {
             ("GET /ui/keys", "id"),
             ("GET /ui/mine", "function=f&target"),
         ] {
-            get(attack, entrance, what, expected, &format!("{parameter}={}", escaped(glob)))
+            get(attack, entrance, description, expected, &format!("{parameter}={}", escaped(glob)))
                 .await?;
         }
 
         for entrance in ["POST /v1/keys/accept", "POST /v1/keys/reject", "POST /v1/keys/delete"] {
-            post(attack, entrance, what, expected, &json!({"select": {"glob": glob}}).to_string())
-                .await?;
+            post(
+                attack,
+                entrance,
+                description,
+                expected,
+                &json!({"select": {"glob": glob}}).to_string(),
+            )
+            .await?;
         }
 
         let enrolment =
             json!({"keys": [Identity::from_seed([7; 32]).public_key()], "minions": glob});
-        post(attack, "POST /v1/enrolments", what, expected, &enrolment.to_string()).await?;
+        post(attack, "POST /v1/enrolments", description, expected, &enrolment.to_string()).await?;
     }
 
     let query = format!("action=*{}b*", escaped(&"?".repeat(200)));
     get(attack, "GET /v1/audit", "a slower glob", Refused, &query).await
 }
 
-/// Sends the patterns that are stored with tokens and secrets.
+/// Creates tokens and secrets whose permission patterns are as expensive as allowed, and some that
+/// exceed the limit. Records the verdicts.
 async fn send_grants(attack: &Attack<'_>) -> anyhow::Result<()> {
+    // Find the largest acceptable number of slow globs, then send that many and one more.
     let globs = |count: usize| vec!["*?????????#*".to_owned(); count];
     let is_accepted =
         |count: &usize| Grant { targets: globs(*count), ..Grant::viewer() }.check().is_ok();
     let most = (1..=PATTERNS_MAX).take_while(is_accepted).count();
-    for (what, count, expected) in
+    for (description, count, expected) in
         [("the slowest globs", most, Accepted), ("one glob more", most + 1, Refused)]
     {
-        let token = json!({"name": format!("globs-{count}"), "role": "viewer", "targets": globs(count), "ttl_ms": 60_000});
-        post(attack, "POST /v1/tokens", what, expected, &token.to_string()).await?;
+        let token = json!({
+            "name": format!("globs-{count}"),
+            "role": "viewer",
+            "targets": globs(count),
+            "ttl_ms": 60_000,
+        });
+        post(attack, "POST /v1/tokens", description, expected, &token.to_string()).await?;
 
-        let secret = json!({"name": "globs", "value": "a secret value", "readers": {"minions": globs(count)}});
-        post(attack, "POST /v1/secrets", what, expected, &secret.to_string()).await?;
+        let secret = json!({
+            "name": "globs",
+            "value": "a secret value",
+            "readers": {"minions": globs(count)},
+        });
+        post(attack, "POST /v1/secrets", description, expected, &secret.to_string()).await?;
     }
 
+    // Do the same with the regular expressions that restrict a function's arguments.
     let call = |count: usize| CallPattern {
         function: "test.arg".into(),
         args: vec![r"\w{15}".into(); count],
@@ -191,30 +222,36 @@ async fn send_grants(attack: &Attack<'_>) -> anyhow::Result<()> {
     let most = (1..=PATTERNS_MAX).take_while(|count| grant(*count).check().is_ok()).count();
     ensure!(most > 0, "no large pattern of an argument is accepted");
 
-    for (what, calls, expected) in [
+    for (description, calls, expected) in [
         ("the largest patterns of arguments", vec![call(most)], Accepted),
         ("too many of them", vec![call(PATTERNS_MAX); PATTERNS_MAX], Refused),
     ] {
         let name = format!("calls-{}", calls.len());
-        let token = json!({"name": name, "role": "operator", "targets": ["*"], "calls": calls, "ttl_ms": 60_000});
-        post(attack, "POST /v1/tokens", what, expected, &token.to_string()).await?;
+        let token = json!({
+            "name": name,
+            "role": "operator",
+            "targets": ["*"],
+            "calls": calls,
+            "ttl_ms": 60_000,
+        });
+        post(attack, "POST /v1/tokens", description, expected, &token.to_string()).await?;
     }
 
     Ok(())
 }
 
-/// Returns `count` copies of `word` joined by `or`, and one minion that exists.
-fn repeated(word: &str, count: usize) -> Target {
+/// Returns a compound target that joins `count` copies of `term` and one existing minion with `or`.
+fn repeated(term: &str, count: usize) -> Target {
     Target {
         kind: TargetKind::Compound,
-        expression: format!("{word} or ").repeat(count) + "minion-1",
+        expression: format!("{term} or ").repeat(count) + "minion-1",
     }
 }
 
-/// Returns the target with the most copies of `word` that `is_accepted` allows.
-fn largest(word: &str, is_accepted: impl Fn(&Target) -> bool) -> Target {
-    let counts: Vec<usize> = (1..TARGET_BYTES_MAX / word.len()).collect();
-    repeated(word, counts.partition_point(|count| is_accepted(&repeated(word, *count))))
+/// Returns the compound target with the most copies of `term` that `is_accepted` allows.
+fn largest(term: &str, is_accepted: impl Fn(&Target) -> bool) -> Target {
+    let counts: Vec<usize> = (1..TARGET_BYTES_MAX / term.len()).collect();
+    repeated(term, counts.partition_point(|count| is_accepted(&repeated(term, *count))))
 }
 
 /// Percent-encodes every byte of `text`.
@@ -222,16 +259,17 @@ fn escaped(text: &str) -> String {
     text.bytes().map(|byte| format!("%{byte:02x}")).collect()
 }
 
+/// Sends `query` to the GET route `entrance` and records the verdict.
 async fn get(
     attack: &Attack<'_>,
     entrance: &'static str,
-    what: &str,
+    description: &str,
     expected: Verdict,
     query: &str,
 ) -> anyhow::Result<()> {
     attack
         .request(
-            Attempt { input: Input::Target, entrance, what: what.into(), expected },
+            Attempt { input: Input::Target, entrance, what: description.into(), expected },
             "",
             query,
             "",
@@ -239,16 +277,17 @@ async fn get(
         .await
 }
 
+/// Sends `body` to the POST route `entrance` and records the verdict.
 async fn post(
     attack: &Attack<'_>,
     entrance: &'static str,
-    what: &str,
+    description: &str,
     expected: Verdict,
     body: &str,
 ) -> anyhow::Result<()> {
     attack
         .request(
-            Attempt { input: Input::Target, entrance, what: what.into(), expected },
+            Attempt { input: Input::Target, entrance, what: description.into(), expected },
             "",
             "",
             body,
@@ -256,12 +295,13 @@ async fn post(
         .await
 }
 
+/// Makes `call` as the first rogue minion and records the verdict.
 async fn call(
     attack: &Attack<'_>,
-    what: &str,
+    description: &str,
     expected: Verdict,
     call: Call,
 ) -> anyhow::Result<()> {
     let answer = attack.ask_as(0, call.clone()).await?;
-    attack.note_call(Input::Target, &call, what, expected, &answer)
+    attack.note_call(Input::Target, &call, description, expected, &answer)
 }

@@ -1,14 +1,17 @@
-//! Disks that can lose their power: ext4 on loop devices, in the mount namespace of the run.
+//! Disks that can lose power. Each is an ext4 file system on a loop device, mounted in the mount
+//! namespace of the run.
 //!
 //! ```text
-//!   directory/disks/master-1.img ─ loop ─▶ directory/master-1/data      cut: FS_IOC_SHUTDOWN without a log flush: what was not
-//!                                                                synced is gone, and every later write fails
-//!                                                           mount_again: unmount, mount; ext4 replays its journal
+//!   DIR/disks/master-1.img ─ loop ─▶ DIR/master-1/data
+//!
+//!   cut_power   FS_IOC_SHUTDOWN without a journal flush: unsynced data is lost,
+//!               and every later write fails
+//!   remount     unmount and mount; ext4 replays its journal
 //! ```
 //!
-//! **Invariants.** Nothing is mounted outside of a namespace of its own ([`super::inside`]), so
-//! nothing stays behind, however the run ends. **It refuses** to go on when a file system is not
-//! remounted: a power failure that was not seen did not happen.
+//! All mounts are made inside the run's own namespace ([`super::inside`]), so none is left behind,
+//! however the run ends. If a file system cannot be remounted, the run does not continue, because
+//! the power failure would not really have been tested.
 
 mod shutdown;
 
@@ -20,94 +23,110 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-/// Size of one disk, in bytes. Its file is sparse.
+/// The size of one disk, in bytes. The image file is sparse.
 const DISK_BYTES: u64 = 512 * 1024 * 1024;
 
-/// How often an unmount is tried: the kernel takes a moment to close the files of a process that
-/// was killed.
+/// The maximum number of attempts to unmount a disk. The kernel takes a moment to close the files
+/// of a killed process.
 const UNMOUNT_TRIES: u32 = 200;
 
-/// Pause between two tries.
+/// The pause between two attempts to unmount a disk.
 const UNMOUNT_PAUSE: Duration = Duration::from_millis(10);
 
-/// Why power cannot be made to fail here.
+/// An error in creating a test disk or in simulating a power failure on it.
 #[derive(Debug, thiserror::Error)]
 pub enum PowerError {
-    /// The machine does not allow it.
+    /// This machine cannot provide loop-device disks. The field is the reason.
     #[error(
         "power loss cannot be made here: {0}; \
          it takes root, `unshare`, `mkfs.ext4` and loop devices"
     )]
     Absent(String),
-    /// A disk that worked does not any more.
+    /// An operation failed after the disks were set up.
     #[error("{what} of {disk}: {cause}")]
     Disk {
-        /// What was done.
+        /// The operation that failed, such as "mounting".
         what: &'static str,
-        /// Which disk.
+        /// The name of the master or minion that owns the disk.
         disk: String,
-        /// What the system said.
+        /// The error message of the operating system or the command.
         cause: String,
     },
 }
 
+/// One loop-device disk: its image file and the directory on which it is mounted.
 struct Disk {
     image: PathBuf,
     at: PathBuf,
 }
 
-/// The disks of a run.
+/// The loop-device disks of a run, by the master or minion that owns each.
 pub struct Disks(BTreeMap<Member, Disk>);
 
 impl Disks {
-    /// Makes and mounts a disk as the data directory of each member, `directory/MEMBER/data`.
+    /// Creates a disk for each master or minion in `members` and mounts it as its data directory,
+    /// `dir/MEMBER/data`.
+    ///
+    /// Fails with [`PowerError::Unsupported`] if a disk cannot be created, formatted or mounted.
     pub fn make(dir: &Path, members: impl IntoIterator<Item = Member>) -> Result<Self, PowerError> {
         let mut disks = BTreeMap::new();
         for member in members {
             let name = member.to_string();
-            let absent = |error: std::io::Error| PowerError::Absent(format!("{name}: {error}"));
-            let at = dir.join(&name).join("data");
-            fs::create_dir_all(&at).map_err(absent)?;
-            fs::create_dir_all(dir.join("disks")).map_err(absent)?;
-            let disk = Disk { image: dir.join("disks").join(format!("{name}.img")), at };
-            File::create(&disk.image).and_then(|file| file.set_len(DISK_BYTES)).map_err(absent)?;
+            let unsupported =
+                |error: std::io::Error| PowerError::Absent(format!("{name}: {error}"));
+            let mount_point = dir.join(&name).join("data");
+            fs::create_dir_all(&mount_point).map_err(unsupported)?;
+            fs::create_dir_all(dir.join("disks")).map_err(unsupported)?;
+            let disk =
+                Disk { image: dir.join("disks").join(format!("{name}.img")), at: mount_point };
+            File::create(&disk.image)
+                .and_then(|file| file.set_len(DISK_BYTES))
+                .map_err(unsupported)?;
             disk.format().and_then(|()| disk.mount()).map_err(PowerError::Absent)?;
 
-            // A new data directory is empty and its owner's.
-            fs::remove_dir(disk.at.join("lost+found")).map_err(absent)?;
-            fs::set_permissions(&disk.at, fs::Permissions::from_mode(0o700)).map_err(absent)?;
+            // A new data directory must be empty and accessible only to its owner.
+            fs::remove_dir(disk.at.join("lost+found")).map_err(unsupported)?;
+            fs::set_permissions(&disk.at, fs::Permissions::from_mode(0o700))
+                .map_err(unsupported)?;
             disks.insert(member, disk);
         }
 
         Ok(Self(disks))
     }
 
-    fn of(&self, member: Member, what: &'static str) -> Result<&Disk, PowerError> {
+    /// Returns the disk of `member`. If it has none, the error names `operation`.
+    fn of(&self, member: Member, operation: &'static str) -> Result<&Disk, PowerError> {
         let missing = || PowerError::Disk {
-            what,
+            what: operation,
             disk: member.to_string(),
             cause: "it has none of its own".into(),
         };
         self.0.get(&member).ok_or_else(missing)
     }
 
-    /// The power fails: from here on nothing reaches the disk, and what was not synced is lost.
+    /// Simulates a power failure on the disk of `member`. Unsynced data is lost, and every later
+    /// write fails.
+    ///
+    /// Fails if `member` has no disk, or if the file system cannot be shut down.
     pub fn cut(&self, member: Member) -> Result<(), PowerError> {
-        let what = "cutting the power";
-        let disk = self.of(member, what)?;
-        let cut = File::open(&disk.at).and_then(|dir| shutdown::shut_down(&dir));
-        cut.map_err(|error| PowerError::Disk {
-            what,
+        let operation = "cutting the power";
+        let disk = self.of(member, operation)?;
+        let result = File::open(&disk.at).and_then(|dir| shutdown::shut_down(&dir));
+        result.map_err(|error| PowerError::Disk {
+            what: operation,
             disk: member.to_string(),
             cause: error.to_string(),
         })
     }
 
-    /// The power is back: the file system is mounted anew. Its processes must have ended.
+    /// Remounts the disk of `member`, as after a power failure. All processes that use the disk
+    /// must have exited.
+    ///
+    /// Fails if `member` has no disk, or if unmounting or mounting fails.
     pub fn mount_again(&self, member: Member) -> Result<(), PowerError> {
-        let what = "mounting";
-        let disk = self.of(member, what)?;
-        let failed = |cause| PowerError::Disk { what, disk: member.to_string(), cause };
+        let operation = "mounting";
+        let disk = self.of(member, operation)?;
+        let failed = |cause| PowerError::Disk { what: operation, disk: member.to_string(), cause };
         disk.unmount().map_err(failed)?;
         disk.mount().map_err(failed)
     }
@@ -126,6 +145,10 @@ impl Disk {
         run("mount", &["-o", "loop"], &[&self.image, &self.at])
     }
 
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "the disk commands block anyway, and the pause between attempts is short"
+    )]
     fn unmount(&self) -> Result<(), String> {
         let mut tries = 0;
         while let Err(error) = run("umount", &[], &[&self.at]) {
@@ -140,8 +163,8 @@ impl Disk {
 }
 
 impl Drop for Disks {
-    /// The namespace ends with the process, and its mounts with it; this only frees the disks'
-    /// space earlier.
+    /// Unmounts the disks. This only frees their space earlier, because the mounts disappear with
+    /// the namespace when the process exits.
     fn drop(&mut self) {
         for disk in self.0.values() {
             let _ = run("umount", &["-l"], &[&disk.at]);
@@ -149,6 +172,8 @@ impl Drop for Disks {
     }
 }
 
+/// Runs `program` with `flags` and then `paths`. Returns its standard error as the error if it
+/// fails.
 fn run(program: &str, flags: &[&str], paths: &[&Path]) -> Result<(), String> {
     let output = Command::new(program).args(flags).args(paths).output();
     let output = output.map_err(|error| format!("{program}: {error}"))?;

@@ -1,16 +1,20 @@
-//! The one system call that makes a file system lose its power. The only file here that is not
-//! memory-safe by construction.
+//! The system call that simulates a power failure on a file system. This is the only file here that
+//! needs `unsafe`.
 
 use rustix::ioctl::{Opcode, Setter, ioctl};
 use std::fs::File;
 
-/// `FS_IOC_SHUTDOWN`, as ext4 and XFS know it (linux/fs.h: `_IOR('X', 125, __u32)`).
+/// The `FS_IOC_SHUTDOWN` ioctl of ext4 and XFS (linux/fs.h: `_IOR('X', 125, __u32)`).
 const FS_IOC_SHUTDOWN: Opcode = 0x8004_587d;
 
-/// `FS_SHUTDOWN_FLAGS_NOLOGFLUSH`: not even the file system's journal is written.
+/// The flag `FS_SHUTDOWN_FLAGS_NOLOGFLUSH`, which shuts down without writing even the file system's
+/// journal.
 const NO_LOG_FLUSH: u32 = 2;
 
-/// Shuts the file system of `dir` down at once. From here on every write and sync on it fails.
+/// Shuts down the file system that contains `dir`, without flushing anything. Every later write and
+/// sync on it fails.
+///
+/// Fails if the file system does not support the ioctl, or if the process lacks the privilege.
 #[allow(
     unsafe_code,
     reason = "no safe wrapper exists for this ioctl, and nothing else makes a real file system \

@@ -1,9 +1,12 @@
-//! What broke other systems: faults of several kinds at one time, in the order in which they hurt.
+//! Combinations of faults that broke other systems, injected in the order in which they do the most
+//! damage.
 //!
-//! - NATS JetStream 2.12 (Jepsen, 2025): the power of one fails while another is cut off and a
-//!   third stands still. Here: one follower is cut off, one is paused, the leader loses its power
-//!   or is killed; then the paused one, who knows least, wakes up among those that vote.
-//! - etcd (Jepsen, 3.4 and its robustness tests): the members change while the leader is killed.
+//! - NATS JetStream 2.12 (Jepsen, 2025): one node loses power while a second is partitioned and a
+//!   third is paused. Here one follower is paused, another is cut off, and the leader loses power
+//!   or is killed. Then the paused follower, which has the oldest log, resumes and takes part in
+//!   the election.
+//! - etcd (Jepsen, 3.4, and its robustness tests): the membership changes while the leader is
+//!   killed.
 
 use super::member::{id_of, join_anew, remove};
 use super::partition::apply;
@@ -15,15 +18,21 @@ use async_trait::async_trait;
 use std::ops::Range;
 use std::time::Duration;
 
-/// How long the members that are left may take to lead themselves before the next step.
+/// The pause between two steps of a combined fault. It gives the remaining masters time to elect a
+/// leader.
 const STEP: Duration = Duration::from_millis(600);
 
-/// Power loss of one, a partition and a pause.
+/// A nemesis that pauses one follower, partitions another, and cuts the leader's power. Without
+/// test disks it kills the leader instead.
 #[derive(Default)]
 pub struct Nats {
+    /// The network's count of dropped packets before the fault.
     dropped_before: u64,
+    /// The index of the paused follower.
     paused: Option<usize>,
+    /// The index of the leader that lost power or was killed.
     struck: Option<usize>,
+    /// Whether all threads of the paused follower really stopped.
     asleep: bool,
 }
 
@@ -39,23 +48,23 @@ impl Nemesis for Nats {
 
     async fn make(&mut self, testbed: &mut Testbed) -> anyhow::Result<Made> {
         testbed.leader_soon().await?;
-        let drawn = testbed.draw(3, true).await;
-        let leader = drawn[0];
-        let paused = drawn[1];
-        let cut = drawn[2];
+        let chosen = testbed.draw(3, true).await;
+        let leader = chosen[0];
+        let paused = chosen[1];
+        let isolated = chosen[2];
         self.dropped_before = testbed.net.dropped()?;
-        let rest: Vec<usize> = (0..testbed.masters())
-            .filter(|number| *number != cut)
+        let other_hosts: Vec<usize> = (0..testbed.masters())
+            .filter(|number| *number != isolated)
             .chain(testbed.net.others())
             .collect();
 
-        // The pause first: what is written from here on is not known to the one who sleeps.
+        // Pause first, so that the paused follower misses everything that is written from now on.
         self.asleep = testbed.freeze(paused).await?;
         self.paused = Some(paused);
         tokio::time::sleep(STEP).await;
-        apply(testbed, &Grudge::apart(&[cut], &rest))?;
+        apply(testbed, &Grudge::apart(&[isolated], &other_hosts))?;
 
-        // With three of five gone there is no majority.
+        // Stopping the leader takes out the third of five masters, which leaves no majority.
         testbed.apart.mark(0..testbed.masters());
         tokio::time::sleep(STEP).await;
         if testbed.disks.is_some() {
@@ -65,35 +74,35 @@ impl Nemesis for Nats {
         }
 
         self.struck = Some(leader);
-        let power = testbed.disks.is_some();
-        let names = testbed.names(&drawn);
+        let has_disks = testbed.disks.is_some();
+        let names = testbed.names(&chosen);
 
-        let word = if power { "lost its power" } else { "was killed" };
-        let words = format!(
-            "nats: {} is paused, {} is cut off, {}, who led, {word}",
+        let fate = if has_disks { "lost its power" } else { "was killed" };
+        let description = format!(
+            "nats: {} is paused, {} is cut off, {}, who led, {fate}",
             testbed.name(paused),
-            testbed.name(cut),
+            testbed.name(isolated),
             testbed.name(leader)
         );
 
-        Ok(Made::new(words, names))
+        Ok(Made::new(description, names))
     }
 
     async fn observed(&mut self, testbed: &mut Testbed) -> anyhow::Result<Option<String>> {
         let dropped = testbed.net.dropped()?.saturating_sub(self.dropped_before);
-        let all = dropped > 0 && self.asleep && self.struck.is_some();
-        Ok(all.then(|| format!("{dropped} packets dropped, one asleep, one gone")))
+        let all_happened = dropped > 0 && self.asleep && self.struck.is_some();
+        Ok(all_happened.then(|| format!("{dropped} packets dropped, one asleep, one gone")))
     }
 
     async fn heal(&mut self, testbed: &mut Testbed) -> anyhow::Result<()> {
-        // The paused master wakes up first, and votes for those that are there.
+        // Resume the paused follower first, so that it votes among the masters that are still up.
         if let Some(paused) = self.paused.take() {
             testbed.thaw(paused);
         }
 
         tokio::time::sleep(STEP).await;
-        if let Some(struck) = self.struck.take() {
-            testbed.start_member(Member::Master(struck))?;
+        if let Some(leader) = self.struck.take() {
+            testbed.start_member(Member::Master(leader))?;
         }
 
         tokio::time::sleep(STEP).await;
@@ -101,10 +110,13 @@ impl Nemesis for Nats {
     }
 }
 
-/// The members change while the leader is killed.
+/// A nemesis that removes a follower, joins it again as a new member, and kills the leader during
+/// the join.
 #[derive(Default)]
 pub struct Etcd {
+    /// The index of the follower that was removed.
     gone: Option<usize>,
+    /// The evidence that all steps of the fault happened, if they did.
     seen: Option<String>,
 }
 
@@ -120,31 +132,36 @@ impl Nemesis for Etcd {
 
     async fn make(&mut self, testbed: &mut Testbed) -> anyhow::Result<Made> {
         let leader = testbed.leader_soon().await?;
-        let gone = testbed.follower().await;
-        let before = id_of(testbed, gone).await?;
-        let names = testbed.names(&[leader, gone]);
-        let words = format!(
+        let follower = testbed.follower().await;
+        let old_id = id_of(testbed, follower).await?;
+        let names = testbed.names(&[leader, follower]);
+        let description = format!(
             "etcd: {} is removed and joins anew while {}, who led, is killed",
-            testbed.name(gone),
+            testbed.name(follower),
             testbed.name(leader)
         );
-        testbed.harm();
-        let removed = remove(testbed, gone).await?;
-        self.gone = Some(gone);
 
-        // One who joins takes a while to vote: the leader dies in the middle of it.
-        join_anew(testbed, gone).await?;
+        testbed.harm();
+        let removed = remove(testbed, follower).await?;
+        self.gone = Some(follower);
+
+        // A new member takes a while to become a voter. Kill the leader during that time.
+        join_anew(testbed, follower).await?;
         let killed = testbed.kill(leader);
         tokio::time::sleep(STEP).await;
         testbed.start(leader)?;
         testbed.cluster.wait_for_serving(leader, UP_TIMEOUT).await?;
-        testbed.cluster.wait_for_serving(gone, UP_TIMEOUT).await?;
-        let after = id_of(testbed, gone).await?;
-        let all = removed.filter(|_| killed && after != before);
-        self.seen = all.map(|removed| {
-            format!("{removed}; it is {after} and was {before}; the leader's process ended")
-        });
-        Ok(Made::new(words, names))
+        testbed.cluster.wait_for_serving(follower, UP_TIMEOUT).await?;
+
+        // The fault counts only if the follower was removed, the leader died and the id changed.
+        let new_id = id_of(testbed, follower).await?;
+        self.seen = match removed {
+            Some(removed) if killed && new_id != old_id => Some(format!(
+                "{removed}; it is {new_id} and was {old_id}; the leader's process ended"
+            )),
+            Some(_) | None => None,
+        };
+        Ok(Made::new(description, names))
     }
 
     async fn observed(&mut self, _testbed: &mut Testbed) -> anyhow::Result<Option<String>> {

@@ -1,7 +1,7 @@
-//! Wall clocks that step and run at another rate, by libfaketime: the monotonic clock is left
-//! alone, as it is when NTP or an operator sets a clock.
+//! Clock skew: libfaketime makes the wall clock of a master jump or run at another rate. The
+//! monotonic clock is not changed, just as when NTP or an operator sets the time.
 //!
-//! What shows it is what the master itself writes: the time at the head of the lines of its log.
+//! The evidence for the fault is the timestamp at the start of the master's own log lines.
 
 use super::{Made, Nemesis};
 use crate::real::inside::Absent;
@@ -16,20 +16,20 @@ use saltern_wire::io::Clock as _;
 use std::ops::Range;
 use std::path::Path;
 
-/// Where Debian keeps the library, and where others do.
+/// The paths at which Debian and other distributions install libfaketime.
 const LIBRARIES: [&str; 3] = [
     "/usr/lib/x86_64-linux-gnu/faketime/libfaketime.so.1",
     "/usr/lib/aarch64-linux-gnu/faketime/libfaketime.so.1",
     "/usr/lib/faketime/libfaketime.so.1",
 ];
 
-/// A clock that is right.
+/// The libfaketime setting for a correct clock.
 pub const TRUE: &str = "+0";
 
-/// How far a clock must be off for it to be seen, in seconds.
+/// The minimum clock offset that counts as evidence of the fault, in seconds.
 const OFF_MIN: i64 = 60;
 
-/// What is done to a clock: for people, and as the library reads it.
+/// The skews that the nemesis cycles through, each as a description and a libfaketime setting.
 const TURNS: [(&str, &str); 5] = [
     ("an hour ahead", "+3600"),
     ("half an hour back", "-1800"),
@@ -38,6 +38,7 @@ const TURNS: [(&str, &str); 5] = [
     ("thirty days ahead", "+2592000"),
 ];
 
+/// Returns the path of libfaketime, or an error if it is not installed.
 fn library() -> Result<&'static str, Absent> {
     let found = LIBRARIES.into_iter().find(|path| Path::new(path).exists());
     found.ok_or_else(|| {
@@ -45,7 +46,10 @@ fn library() -> Result<&'static str, Absent> {
     })
 }
 
-/// What a process needs in its environment for its clock to be turned; `dir` is its own.
+/// Returns the environment variables that let the test skew a process's clock. `dir` is the
+/// process's own directory, which holds the file with the current skew.
+///
+/// Fails if libfaketime is not installed.
 pub fn environment(dir: &str) -> Result<Environment, Absent> {
     Ok(Environment::from([
         ("LD_PRELOAD".into(), library()?.into()),
@@ -56,23 +60,29 @@ pub fn environment(dir: &str) -> Result<Environment, Absent> {
     ]))
 }
 
-/// Takes a clock that can be turned out of an environment.
+/// Removes the libfaketime variables from `environment`, so that the process uses the real clock.
 pub fn forget(environment: &mut Environment) {
     environment.retain(|name, _| name != "LD_PRELOAD" && !name.contains("FAKE"));
 }
 
-/// Turns the clock of the member in `dir`.
-pub fn set(dir: &Path, turn: &str) -> std::io::Result<()> {
+/// Sets the clock of the process whose directory is `dir` to `skew`, a libfaketime setting such as
+/// `+3600`. The file is replaced atomically.
+///
+/// Fails if the file cannot be written.
+pub fn set(dir: &Path, skew: &str) -> std::io::Result<()> {
     let next = dir.join("clock.next");
-    std::fs::write(&next, turn)?;
+    std::fs::write(&next, skew)?;
     std::fs::rename(next, dir.join("clock"))
 }
 
-/// Turned clocks.
+/// A nemesis that skews the wall clocks of a minority of the masters.
 #[derive(Default)]
 pub struct Clock {
+    /// The number of faults so far, which selects the next skew.
     next: usize,
+    /// The indexes of the masters whose clocks are skewed.
     turned: Vec<usize>,
+    /// The real clock, with which the masters' timestamps are compared.
     clock: SystemClock,
 }
 
@@ -96,26 +106,27 @@ impl Nemesis for Clock {
     }
 
     async fn make(&mut self, testbed: &mut Testbed) -> anyhow::Result<Made> {
-        let (word, turn) = TURNS[self.next % TURNS.len()];
+        let (description, skew) = TURNS[self.next % TURNS.len()];
 
-        // The leader's clock, which stamps, every other time; a minority of clocks at the most.
+        // Skew at most a minority of the clocks. Include the leader every other time, because its
+        // clock stamps the log entries.
         let with_leader = self.next.is_multiple_of(2);
         let count = 1 + testbed.pick(0..(testbed.masters() - 1) / 2);
         self.next += 1;
         self.turned = testbed.draw(count, with_leader).await;
         testbed.harm();
         for number in &self.turned {
-            set(&testbed.cluster.fleet.masters[*number].dir, turn)?;
+            set(&testbed.cluster.fleet.masters[*number].dir, skew)?;
         }
 
         let names = testbed.names(&self.turned);
-        Ok(Made::new(format!("clock {word}: {names:?}"), names))
+        Ok(Made::new(format!("clock {description}: {names:?}"), names))
     }
 
     async fn observed(&mut self, testbed: &mut Testbed) -> anyhow::Result<Option<String>> {
         let Some(victim) = self.turned.first().copied() else { return Ok(None) };
 
-        // A master that changes a setting says so in its log.
+        // Change a setting, so that the master writes a log line with a fresh timestamp.
         let mut client = testbed.cluster.client(victim);
         let value = testbed.pick(0..1_000) + 300;
         let written = client.put::<_, Value>("/v1/config/drain_spread_ms", &value).await;
@@ -123,9 +134,10 @@ impl Nemesis for Clock {
             return Ok(None);
         }
 
+        // Compare the timestamp of that line with the real time.
         let process = testbed.cluster.fleet.masters[victim].process.as_ref().context("it runs")?;
-        let said = process.said();
-        let Some(told) = said
+        let log = process.said();
+        let Some(logged_at) = log
             .lines()
             .rev()
             .filter(|line| line.contains("changed a setting"))
@@ -135,9 +147,10 @@ impl Nemesis for Clock {
         };
 
         let now = cast::saturating::<i64>(self.clock.wall_unix_micros() / 1_000_000);
-        let off = told - now;
+        let offset = logged_at - now;
         let name = testbed.name(victim);
-        Ok((off.abs() >= OFF_MIN).then(|| format!("{name} writes times that are {off} s off")))
+        Ok((offset.abs() >= OFF_MIN)
+            .then(|| format!("{name} writes times that are {offset} s off")))
     }
 
     async fn heal(&mut self, testbed: &mut Testbed) -> anyhow::Result<()> {
@@ -148,11 +161,12 @@ impl Nemesis for Clock {
     }
 }
 
-/// The time at the head of a line, in seconds since 1970: `2026-11-24T10:20:30.5Z …`, with or
-/// without colours.
+/// Parses the timestamp at the start of a log line, such as `2026-11-24T10:20:30.5Z …`, into
+/// seconds since 1970. Colour codes before it are skipped. Returns `None` if the line has no
+/// timestamp of this century.
 fn seconds_of(line: &str) -> Option<i64> {
-    let at = line.find("20")?;
-    let number = |from: usize, to: usize| line.get(at + from..at + to)?.parse::<i64>().ok();
+    let start = line.find("20")?;
+    let number = |from: usize, to: usize| line.get(start + from..start + to)?.parse::<i64>().ok();
     let year = number(0, 4)?;
     let month = number(5, 7)?;
     let day = number(8, 10)?;
@@ -163,9 +177,11 @@ fn seconds_of(line: &str) -> Option<i64> {
     // Days from civil, <https://howardhinnant.github.io/date_algorithms.html#days_from_civil>.
     let shifted = if month <= 2 { year - 1 } else { year };
     let era = shifted.div_euclid(400);
-    let in_year = (153 * ((month + 9) % 12) + 2) / 5 + day - 1;
-    let of_era = shifted.rem_euclid(400);
-    let days = era * 146_097 + of_era * 365 + of_era / 4 - of_era / 100 + in_year - 719_468;
+    let day_of_year = (153 * ((month + 9) % 12) + 2) / 5 + day - 1;
+    let year_of_era = shifted.rem_euclid(400);
+    let days = era * 146_097 + year_of_era * 365 + year_of_era / 4 - year_of_era / 100
+        + day_of_year
+        - 719_468;
     Some(((days * 24 + hour) * 60 + minute) * 60 + second)
 }
 

@@ -1,10 +1,11 @@
-//! Bit flips and truncation while a master is down: of its log, its tables, a snapshot, a MANIFEST
-//! and the durable mark.
+//! Disk corruption on a stopped master: bit flips and truncation in its Raft log, its tables, a
+//! snapshot, a RocksDB MANIFEST or the durable mark (the file that records how much of the log was
+//! synced).
 //!
-//! What shows the fault is `saltern-master check`, which must find it; then the master must refuse
-//! to run, and comes back by `saltern-master rejoin` under a fresh id. A master that runs on a log
-//! or a mark that `check` calls corrupt is a finding (P9); one that served anything else that is
-//! not what was written would be caught by the checkers of everything else.
+//! The evidence for the fault is that `saltern-master check` finds the damage. The master must then
+//! refuse to run, and `saltern-master rejoin` brings it back under a new id. A master that runs on
+//! a log or mark that `check` calls corrupt violates promise P9. If a master served any other
+//! corrupt data, the other checkers would catch it.
 
 use super::{Made, Nemesis};
 use crate::real::said;
@@ -20,35 +21,35 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// How a master ends whose data is not what was written (sysexits.h: data).
+/// The exit code of a master whose data is corrupt (`EX_DATAERR` in sysexits.h).
 const EXIT_DATA: i32 = 65;
 
-/// How long a quarantined master may take to refuse.
+/// The maximum time for a master that is started on corrupt data to exit.
 const REFUSE_WITHIN: Duration = Duration::from_secs(20);
 
-/// What is harmed.
+/// A kind of damage to the data directory of a master.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Harm {
-    /// A bit in the newest file of the log.
+    /// One flipped bit in the newest file of the Raft log.
     LogBit,
-    /// The newest file of the log loses its end.
+    /// The truncation of the newest file of the Raft log.
     LogEnd,
-    /// A bit in the log's MANIFEST.
+    /// One flipped bit in the RocksDB MANIFEST of the Raft log.
     LogManifest,
-    /// A bit in a file of the tables.
+    /// One flipped bit in the newest SST file of the tables.
     TableBit,
-    /// A bit in the tables' MANIFEST.
+    /// One flipped bit in the RocksDB MANIFEST of the tables.
     TableManifest,
-    /// A bit in a file of the newest snapshot.
+    /// One flipped bit in an SST file of the newest snapshot.
     Snapshot,
-    /// The durable mark is gone.
+    /// The deletion of the durable mark, the file that records how much of the log was synced.
     Mark,
-    /// A bit in the durable mark, in both of its slots.
+    /// One flipped bit in every byte of the durable mark, so that both of its slots are damaged.
     MarkBits,
 }
 
 impl Harm {
-    /// All of them.
+    /// All kinds of damage, in the order in which the nemesis uses them.
     pub const ALL: [Self; 8] = [
         Self::LogBit,
         Self::LogEnd,
@@ -60,10 +61,15 @@ impl Harm {
         Self::MarkBits,
     ];
 
-    /// Does it to a data directory; gives what was done. Nothing if there is no such file.
+    /// Damages the data directory `data` and returns a description of the damage. Returns `None` if
+    /// there is no file of this kind or the file is empty.
+    ///
+    /// Fails if a file or directory cannot be read or changed.
     pub(super) fn apply(self, data: &Path, rng: &mut ChaCha8Rng) -> anyhow::Result<Option<String>> {
         let log = data.join("log");
-        let (path, end) = match self {
+
+        // Choose the file, and whether to truncate it or flip a bit. The mark is handled at once.
+        let (path, truncate) = match self {
             Self::LogBit => (newest(&log, ".log")?, false),
             Self::LogEnd => (newest(&log, ".log")?, true),
             Self::LogManifest => (manifest(&log)?, false),
@@ -90,32 +96,36 @@ impl Harm {
         if length == 0 {
             return Ok(None);
         }
-        if end {
-            let kept = length * rng.random_range(500..900) / 1_000;
-            fs::File::options().write(true).open(&path)?.set_len(kept)?;
-            return Ok(Some(format!("{name} was cut from {length} to {kept} bytes")));
+
+        if truncate {
+            let new_length = length * rng.random_range(500..900) / 1_000;
+            fs::File::options().write(true).open(&path)?.set_len(new_length)?;
+            return Ok(Some(format!("{name} was cut from {length} to {new_length} bytes")));
         }
 
         let mut bytes = fs::read(&path)?;
 
-        // In the first two thirds: behind them may be nothing that the master reads.
-        let place = usize::try_from(length)? * rng.random_range(50..650) / 1_000;
-        bytes[place] ^= 1 << rng.random_range(0..8);
+        // Flip a bit in the first two thirds, because the master may never read the rest.
+        let offset = usize::try_from(length)? * rng.random_range(50..650) / 1_000;
+        bytes[offset] ^= 1 << rng.random_range(0..8);
         fs::write(&path, bytes)?;
-        Ok(Some(format!("a bit of byte {place} of {length} of {name} was flipped")))
+        Ok(Some(format!("a bit of byte {offset} of {length} of {name} was flipped")))
     }
 }
 
-/// Harm to what is on a disk.
+/// A nemesis that kills a master and corrupts its data directory.
 pub struct Corrupt {
+    /// The kinds of damage to cycle through.
     harms: Vec<Harm>,
+    /// The position of the next kind of damage in the cycle.
     next: usize,
-    /// Who was struck, what was done, and what `check` says of it.
+    /// The index of the damaged master, a description of the damage, and the result of
+    /// `saltern-master check`.
     struck: Option<(usize, String, Checked)>,
 }
 
 impl Corrupt {
-    /// All kinds, in turn.
+    /// Creates a nemesis that cycles through all kinds of damage.
     pub fn every() -> Self {
         Self { harms: Harm::ALL.to_vec(), next: 0, struck: None }
     }
@@ -132,6 +142,7 @@ impl Nemesis for Corrupt {
     }
 
     async fn make(&mut self, testbed: &mut Testbed) -> anyhow::Result<Made> {
+        // Start at a random kind of damage, so that short runs with different seeds differ.
         if self.next == 0 {
             self.next = testbed.pick(0..self.harms.len());
         }
@@ -140,135 +151,157 @@ impl Nemesis for Corrupt {
         let number = testbed.draw(1, with_leader).await[0];
         testbed.kill(number);
         let data = testbed.cluster.fleet.masters[number].data();
-        let mut done = Vec::new();
-        let mut checked = Checked::default();
+        let mut damage_done = Vec::new();
+        let mut report = Checked::default();
 
-        // A snapshot may not have been made yet, a table not have been written out; and what was
-        // hit may be never read, like a byte behind the last record of a file. Then something else
-        // is harmed as well, until there is something to find.
+        // Add more damage until `check` finds some. One kind may have no effect: there may be no
+        // snapshot or SST file yet, or the byte may never be read because it lies behind the last
+        // record of a file.
         for _ in 0..self.harms.len() {
-            let harm = self.harms[self.next % self.harms.len()];
+            let damage = self.harms[self.next % self.harms.len()];
             self.next += 1;
-            let Some(words) =
-                harm.apply(&data, &mut testbed.rng).with_context(|| format!("{harm:?}"))?
+            let Some(description) =
+                damage.apply(&data, &mut testbed.rng).with_context(|| format!("{damage:?}"))?
             else {
                 continue;
             };
 
-            done.push(words);
-            checked = check(testbed, number)?;
-            if checked.found {
+            damage_done.push(description);
+            report = check(testbed, number)?;
+            if report.found {
                 break;
             }
         }
 
-        ensure!(!done.is_empty(), "there is nothing on the disk of {}", testbed.name(number));
-        let done = done.join("; ");
+        ensure!(
+            !damage_done.is_empty(),
+            "there is nothing on the disk of {}",
+            testbed.name(number)
+        );
+        let damage_done = damage_done.join("; ");
         let name = testbed.name(number);
-        self.struck = Some((number, done.clone(), checked));
-        Ok(Made::new(format!("corrupt: {name}: {done}"), testbed.names(&[number])))
+        self.struck = Some((number, damage_done.clone(), report));
+        Ok(Made::new(format!("corrupt: {name}: {damage_done}"), testbed.names(&[number])))
     }
 
     async fn observed(&mut self, _testbed: &mut Testbed) -> anyhow::Result<Option<String>> {
-        let checked =
-            self.struck.as_ref().map(|(_, _, checked)| checked).filter(|checked| checked.found);
-        Ok(checked.map(|checked| format!("check: {}", checked.said.trim())))
+        let report =
+            self.struck.as_ref().map(|(_, _, report)| report).filter(|report| report.found);
+        Ok(report.map(|report| format!("check: {}", report.said.trim())))
     }
 
     async fn heal(&mut self, testbed: &mut Testbed) -> anyhow::Result<()> {
-        let Some((number, done, checked)) = self.struck.take() else { return Ok(()) };
-        if !checked.found {
-            // It may be that nothing reads that byte. Then it serves, and the checkers look at
-            // what.
+        let Some((number, damage_done, report)) = self.struck.take() else { return Ok(()) };
+        if !report.found {
+            // The damaged byte may never be read. The master then serves, and the checkers verify
+            // its responses.
             return testbed.start(number);
         }
 
         testbed.start(number)?;
-        rejoin(testbed, number, &checked, &done).await
+        rejoin(testbed, number, &report, &damage_done).await
     }
 }
 
-/// What `saltern-master check` says of the data of a master that does not run.
+/// The result of running `saltern-master check` on the data of a stopped master.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Checked {
-    /// Whether something is not what was written.
+    /// Whether the check found corruption.
     pub(super) found: bool,
-    /// Whether that is in the log or the durable mark. A master reads both from end to end before
-    /// it does anything else, so it cannot miss what `check` finds there; tables and snapshots are
-    /// read when they are needed.
+    /// Whether the corruption is in the Raft log or the durable mark. A master reads both
+    /// completely at start-up, so it cannot miss damage there. It reads tables and snapshots only
+    /// when it needs them.
     pub(super) at_once: bool,
-    /// The first complaint.
+    /// The first line of the check's output that reports damage, or the whole output if there is no
+    /// such line.
     pub(super) said: String,
 }
 
 impl Checked {
-    fn of(found: bool, printed: &str) -> Self {
+    /// Parses the `output` of `saltern-master check`. `is_corrupt` comes from its exit code.
+    fn of(is_corrupt: bool, output: &str) -> Self {
         let complaints = || {
-            printed
+            output
                 .lines()
                 .filter(|line| line.starts_with("corrupt") || line.starts_with("unreadable"))
         };
-        let what = |line: &str| {
+        let subject = |line: &str| {
             line.split_once(' ').map(|(_, rest)| rest.trim_start().to_owned()).unwrap_or_default()
         };
-        let read = |line: &str| {
-            ["the log ", "the durable mark "].iter().any(|item| what(line).starts_with(item))
+        let is_read_at_start = |line: &str| {
+            ["the log ", "the durable mark "].iter().any(|item| subject(line).starts_with(item))
         };
-        let said = complaints().next().unwrap_or(printed).to_owned();
-        Self { found, at_once: found && complaints().any(read), said }
+        let complaint = complaints().next().unwrap_or(output).to_owned();
+        Self {
+            found: is_corrupt,
+            at_once: is_corrupt && complaints().any(is_read_at_start),
+            said: complaint,
+        }
     }
 }
 
-/// Looks at the data of a master that does not run.
+/// Runs `saltern-master check` on the data of a stopped master.
+///
+/// Fails if the command cannot be spawned.
 pub(super) fn check(testbed: &Testbed, number: usize) -> anyhow::Result<Checked> {
-    let checked = testbed.command(number, &["check"])?;
-    let found = checked.status.code() == Some(EXIT_DATA);
-    let printed = String::from_utf8_lossy(&checked.stdout).into_owned();
-    let printed = if printed.is_empty() { said(&checked) } else { printed };
-    Ok(Checked::of(found, &printed))
+    let output = testbed.command(number, &["check"])?;
+    let is_corrupt = output.status.code() == Some(EXIT_DATA);
+    let printed = String::from_utf8_lossy(&output.stdout).into_owned();
+    let printed = if printed.is_empty() { said(&output) } else { printed };
+    Ok(Checked::of(is_corrupt, &printed))
 }
 
-/// A master that was started on data that is not what was written has to refuse, and comes back
-/// under a fresh id. One that answers all the same, though it has read what is wrong, breaks a
-/// promise.
+/// Waits for a master that was started on corrupt data to exit, and then rejoins it to the cluster
+/// under a new id. `damage` describes the corruption, and `report` is the result of
+/// `saltern-master check`.
+///
+/// If the master serves although it must have read the damage at start-up, this records a violation
+/// in the history.
+///
+/// Fails if the master exits with a code other than [`EXIT_DATA`], or does not rejoin and become a
+/// voter in time.
 pub(super) async fn rejoin(
     testbed: &mut Testbed,
     number: usize,
-    checked: &Checked,
-    done: &str,
+    report: &Checked,
+    damage: &str,
 ) -> anyhow::Result<()> {
     let name = testbed.name(number);
-    let begun = testbed.site.now();
+    let started_at = testbed.site.now();
+
+    // The master must notice the corruption and exit.
     let process =
         testbed.cluster.fleet.masters[number].process.as_mut().context("it was started")?;
-    let ending = process.wait(REFUSE_WITHIN).await;
-    if let Some(ending) = &ending {
+    let exit = process.wait(REFUSE_WITHIN).await;
+    if let Some(exit) = &exit {
         ensure!(
-            ending.status.code() == Some(EXIT_DATA),
+            exit.status.code() == Some(EXIT_DATA),
             "{name} ended with {:?}: {:?}",
-            ending.status,
-            ending.said
+            exit.status,
+            exit.said
         );
     } else {
-        if checked.at_once && testbed.status(number).await.is_some() {
-            let cause = format!("{done}; check: {}", checked.said.trim());
-            let op = Op::RanCorrupt { master: name.clone(), cause };
-            testbed.site.record("nemesis", op, Outcome::Done(0), begun);
+        if report.at_once && testbed.status(number).await.is_some() {
+            let reason = format!("{damage}; check: {}", report.said.trim());
+            let op = Op::RanCorrupt { master: name.clone(), cause: reason };
+            testbed.site.record("nemesis", op, Outcome::Done(0), started_at);
         }
 
-        // What is wrong may be in a file that it has not read yet: a snapshot that it does not
-        // need. It stops when it does; now it is made new all the same.
+        // The damage may be in a file that the master has not read yet, such as a snapshot that it
+        // does not need. It would exit on reading the file. Replace its data anyway.
         testbed.kill(number);
     }
 
     testbed.cluster.fleet.masters[number].process = None;
-    let end = testbed.site.now() + UP_TIMEOUT;
+
+    // Retry the rejoin until the cluster accepts it.
+    let deadline = testbed.site.now() + UP_TIMEOUT;
     loop {
         let rejoined = testbed.command(number, &["rejoin", "--force"])?;
         if rejoined.status.success() {
             break;
         }
-        ensure!(testbed.site.now() < end, "{name} does not rejoin: {}", said(&rejoined));
+        ensure!(testbed.site.now() < deadline, "{name} does not rejoin: {}", said(&rejoined));
         tokio::time::sleep(Duration::from_millis(200)).await;
     }
 
@@ -277,12 +310,13 @@ pub(super) async fn rejoin(
     testbed.wait_for_voters().await
 }
 
-/// The newest file in `dir` whose name ends so.
-fn newest(dir: &Path, ending: &str) -> anyhow::Result<Option<PathBuf>> {
+/// Returns the file in `dir` with the highest name that ends with `suffix`, if any. RocksDB numbers
+/// its files, so this is the newest.
+fn newest(dir: &Path, suffix: &str) -> anyhow::Result<Option<PathBuf>> {
     let mut found = Vec::new();
     for entry in fs::read_dir(dir).with_context(|| dir.display().to_string())? {
         let entry = entry?;
-        if entry.file_name().to_string_lossy().ends_with(ending) {
+        if entry.file_name().to_string_lossy().ends_with(suffix) {
             found.push(entry.path());
         }
     }
@@ -291,15 +325,16 @@ fn newest(dir: &Path, ending: &str) -> anyhow::Result<Option<PathBuf>> {
     Ok(found.pop())
 }
 
-/// The newest such file in the directories below `dir`, if that is there.
-fn newest_below(dir: &Path, ending: &str) -> anyhow::Result<Option<PathBuf>> {
+/// Returns the last file, in path order, that ends with `suffix` in any subdirectory of `dir`.
+/// Returns `None` if there is none or `dir` cannot be read.
+fn newest_below(dir: &Path, suffix: &str) -> anyhow::Result<Option<PathBuf>> {
     let mut found = Vec::new();
     let Ok(entries) = fs::read_dir(dir) else { return Ok(None) };
     for entry in entries {
         let path = entry?.path();
         if path.is_dir() {
-            found.extend(newest(&path, ending)?);
-            found.extend(newest_below(&path, ending)?);
+            found.extend(newest(&path, suffix)?);
+            found.extend(newest_below(&path, suffix)?);
         }
     }
 
@@ -307,14 +342,15 @@ fn newest_below(dir: &Path, ending: &str) -> anyhow::Result<Option<PathBuf>> {
     Ok(found.pop())
 }
 
-/// The directory of the live tables: the first word of CURRENT, before its checksum.
+/// Returns the directory of the live tables. Its name is the first word of `state/CURRENT`, before
+/// the checksum.
 fn tables(data: &Path) -> anyhow::Result<PathBuf> {
     let current = fs::read_to_string(data.join("state").join("CURRENT"))?;
     let live = current.split_whitespace().next().context("it names the live directory")?;
     Ok(data.join("state").join(live))
 }
 
-/// The MANIFEST of an instance.
+/// Returns the path of the current MANIFEST of the RocksDB instance in `dir`.
 fn manifest(dir: &Path) -> anyhow::Result<Option<PathBuf>> {
     let name = fs::read_to_string(dir.join("CURRENT"))?;
     Ok(Some(dir.join(name.trim())))
@@ -327,29 +363,32 @@ mod tests {
 
     #[test]
     fn a_master_cannot_miss_what_is_wrong_with_its_log_or_its_mark() {
-        let printed = |state: &str, what: &str| {
+        let check_output = |state: &str, subject: &str| {
             format!(
                 "sound    the quarantine  none\n\
-                 {state}  {what}  entry 7\n\n\
+                 {state}  {subject}  entry 7\n\n\
                  /data is NOT sound: bring this master back"
             )
         };
 
-        for (state, what, wanted) in [
+        for (state, subject, detectable) in [
             ("corrupt", "the log", true),
             ("unreadable", "the durable mark", true),
             ("corrupt", "the log, state and snapshots together", false),
             ("corrupt", "the state", false),
             ("corrupt", "the snapshot 12-7", false),
         ] {
-            let checked = Checked::of(true, &printed(state, what));
+            let checked = Checked::of(true, &check_output(state, subject));
             assert_eq!(
                 (checked.at_once, checked.said),
-                (wanted, format!("{state}  {what}  entry 7"))
+                (detectable, format!("{state}  {subject}  entry 7"))
             );
         }
 
-        assert!(!Checked::of(false, &printed("sound", "the log")).at_once, "nothing was found");
+        assert!(
+            !Checked::of(false, &check_output("sound", "the log")).at_once,
+            "nothing was found"
+        );
     }
 
     #[test]
@@ -359,9 +398,9 @@ mod tests {
         fs::create_dir_all(&log).expect("made");
         fs::write(log.join("000003.log"), [7; 1_000]).expect("written");
         let mut rng = ChaCha8Rng::seed_from_u64(1);
-        let done =
+        let description =
             Harm::LogBit.apply(dir.path(), &mut rng).expect("done").expect("there is a file");
-        assert!(done.contains("000003.log"), "{done}");
+        assert!(description.contains("000003.log"), "{description}");
 
         let bytes = fs::read(log.join("000003.log")).expect("read");
         assert_eq!((bytes.len(), bytes.iter().filter(|byte| **byte != 7).count()), (1_000, 1));

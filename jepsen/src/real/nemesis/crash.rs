@@ -1,12 +1,12 @@
-//! Crashes at the fault points of the code ([`saltern_wire::testing::fault`]): one nemesis for each
-//! point.
+//! Crashes at fault points, the named places in the code where a test can inject a failure
+//! ([`saltern_wire::testing::fault`]). There is one nemesis for each point.
 //!
-//! A process aborts, panics, gets an error or stalls at its point. Now and then it is killed once
+//! The process aborts, panics, gets an error or stalls at the point. Sometimes it is killed once
 //! more while it recovers.
 //!
-//! **Invariants.** A fault counts only when the log of its process has the point's line. A fault
-//! that was not seen never stays armed: its process is killed. A process that survives an abort or
-//! a panic is a finding.
+//! A fault counts only if the process has logged that the point fired. A fault that did not fire
+//! never stays armed, because its process is killed. A process that survives an abort or a panic is
+//! recorded as a failure.
 
 use super::{Made, Nemesis};
 use crate::real::faults::{self, Control};
@@ -20,52 +20,59 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::Duration;
 
-/// How often a point is armed in vain before the fault counts as not observed.
+/// The maximum number of times that a fault point is armed before the fault counts as not observed.
 const TRIES_MAX: u32 = 5;
 
-/// How long each try waits for its point. The rarest one is passed whenever a snapshot is made.
+/// The time that each attempt waits for its fault point to fire. The rarest point is reached only
+/// when a snapshot is made.
 const REACHED_WITHIN: Duration = Duration::from_secs(15);
 
-/// How long a process may take to end of an abort or a panic, or to open its control socket.
+/// The maximum time for a process to exit after an abort or panic, to open its control socket, or
+/// to fall behind the log.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// How long a process is watched that may end of its fault or go on.
+/// The time to wait for the exit of a process that may or may not survive its fault.
 const MAY_END_WITHIN: Duration = Duration::from_secs(1);
 
-/// Pause between two looks.
+/// The interval at which a process's log or control socket is polled.
 const POLL: Duration = Duration::from_millis(20);
 
-/// How a process is brought to its point.
+/// The way in which a process is made to reach a fault point.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Trigger {
     /// The point is armed in the running process.
     Running,
-    /// The process is restarted with the fault in its environment, so that code of the start is hit
-    /// as well.
+    /// The process is restarted with the fault in its environment, so that the point can also fire
+    /// during start-up.
     AtStart,
-    /// The point is armed in a follower; then the leader is killed, so that the follower votes.
+    /// The point is armed in a follower, and then the leader is killed so that the follower has to
+    /// vote.
     AtElection,
-    /// Like `AtStart`, once the other masters have purged the entries that this one lacks.
+    /// The master is stopped until the others have purged the log entries that it lacks. It is then
+    /// restarted with the fault in its environment, and has to install a snapshot.
     Behind,
 }
 
-/// Faults at one point.
+/// A nemesis that injects faults at one named fault point in the code.
 pub struct Crash {
     point: &'static Point,
+    /// The number of log entries that a master must miss before it needs a snapshot.
     purged_after: u64,
-    /// The process in which the fault happened.
+    /// The process in which the fault fired, until the fault is healed.
     hit: Option<Member>,
 }
 
 impl Crash {
-    /// One nemesis for each fault point. A master that has missed `purged_after` entries needs a
-    /// snapshot.
+    /// Returns one nemesis for each fault point. `purged_after` is the number of log entries that a
+    /// master must miss before it needs a snapshot.
     pub fn everywhere(purged_after: u64) -> impl Iterator<Item = Box<dyn Nemesis>> {
         POINTS
             .iter()
             .map(move |point| Box::new(Self { point, purged_after, hit: None }) as Box<dyn Nemesis>)
     }
 
+    /// Chooses at random the action at the fault point: usually an abort, otherwise a panic, an
+    /// error or a sleep.
     fn draw_action(&self, testbed: &mut Testbed) -> String {
         match testbed.pick(0..10) {
             0 => "panic".into(),
@@ -75,8 +82,9 @@ impl Crash {
         }
     }
 
-    /// The trigger, and at which hit after arming the fault happens: one that a busy process
-    /// reaches within about a second.
+    /// Chooses how to make a process reach the fault point, and on which pass after arming the
+    /// fault fires (1 is the first). The count is low enough for a busy process to reach it within
+    /// about a second.
     fn draw_trigger(&self, testbed: &mut Testbed) -> (Trigger, usize) {
         let Point { name, program, .. } = *self.point;
         let at_start = testbed.rng.random_bool(0.25);
@@ -92,6 +100,7 @@ impl Crash {
         }
     }
 
+    /// Chooses a random process that can reach the fault point.
     async fn draw_victim(&self, testbed: &mut Testbed, trigger: Trigger) -> Member {
         if self.point.program != Program::Master {
             return Member::Minion(testbed.pick(0..testbed.wanted.workers));
@@ -100,7 +109,8 @@ impl Crash {
             return Member::Master(testbed.follower().await);
         }
 
-        // Only masters with minions pass the points of returns.
+        // Prefer a master that has passed the point before. For example, only masters with minions
+        // pass the points in the handling of returns.
         let passes = |member: &Member| {
             let hits = control(testbed, *member).hits().unwrap_or_default();
             hits.get(self.point.name).is_some_and(|hits| *hits > 0)
@@ -113,23 +123,27 @@ impl Crash {
         }
     }
 
-    /// One try. Gives the process in which the fault happened; adds every process that it touched
-    /// to `victims`.
+    /// Arms the fault point once, in a random process, and waits for it to fire. Adds the name of
+    /// every affected process to `victims`.
+    ///
+    /// Returns the process in which the fault fired, or `None` if the process exited for another
+    /// reason or the wait timed out.
     async fn attempt(
         &self,
         testbed: &mut Testbed,
         action: &str,
         victims: &mut BTreeSet<String>,
     ) -> anyhow::Result<Option<Member>> {
-        let (trigger, hit) = self.draw_trigger(testbed);
+        let (trigger, pass) = self.draw_trigger(testbed);
         let victim = self.draw_victim(testbed, trigger).await;
-        let fault = format!("{}={action}@{hit}", self.point.name);
+        let fault = format!("{}={action}@{pass}", self.point.name);
         victims.insert(victim.to_string());
         testbed.harm();
 
-        let mut before = 0;
+        // Arm the fault in the running process, or restart the process with the fault armed.
+        let mut fired_before = 0;
         if matches!(trigger, Trigger::Running | Trigger::AtElection) {
-            before = self.lines(testbed, victim);
+            fired_before = self.lines(testbed, victim);
             arm(testbed, victim, &fault).await?;
         } else {
             kill(testbed, victim);
@@ -141,6 +155,7 @@ impl Crash {
             environment(testbed, victim).remove(faults::FAULTS);
         }
 
+        // Force an election, so that the armed follower votes.
         if trigger == Trigger::AtElection
             && let Some(leader) = testbed.leader().await
         {
@@ -149,19 +164,22 @@ impl Crash {
             victims.insert(testbed.name(leader));
         }
 
-        let end = testbed.site.now() + REACHED_WITHIN;
+        let deadline = testbed.site.now() + REACHED_WITHIN;
         loop {
-            // In this order: once a process has ended, its log is whole.
+            // Check for the exit before reading the log, which is complete once the process has
+            // exited.
             let ended =
                 testbed.process(victim).as_mut().is_none_or(|process| process.ending().is_some());
-            if self.lines(testbed, victim) > before {
+            if self.lines(testbed, victim) > fired_before {
                 return Ok(Some(victim));
             }
             if ended {
-                // Of another cause, which `make_whole` reports.
+                // The process exited for another reason, which `Testbed::recover_all` reports.
                 return Ok(None);
             }
-            if testbed.site.now() > end {
+
+            // A fault that has not fired must not stay armed.
+            if testbed.site.now() > deadline {
                 kill(testbed, victim);
                 return Ok(None);
             }
@@ -170,7 +188,8 @@ impl Crash {
         }
     }
 
-    /// How often the point has fired in the present life of `member`.
+    /// Returns how often the fault point has fired in `member` since its last start, according to
+    /// its log.
     fn lines(&self, testbed: &mut Testbed, member: Member) -> usize {
         faults::seen(
             &testbed.process(member).as_ref().map(Process::said).unwrap_or_default(),
@@ -178,36 +197,42 @@ impl Crash {
         )
     }
 
-    /// Waits until the masters that run have purged what a master that is down lacks.
+    /// Waits until the running masters have appended `purged_after` more entries, so that a stopped
+    /// master will need a snapshot. Gives up silently after [`WAIT_TIMEOUT`].
     async fn fall_behind(&self, testbed: &Testbed) {
         let last_log = async || {
             let status = testbed.status(*testbed.running().first()?).await?;
             status.members.iter().filter_map(|member| member.last_log).max()
         };
-        let wanted = last_log().await.map(|from| from + self.purged_after);
-        let end = testbed.site.now() + PATIENCE;
-        while last_log().await < wanted && testbed.site.now() < end {
+        let target_index = last_log().await.map(|from| from + self.purged_after);
+        let deadline = testbed.site.now() + PATIENCE;
+        while last_log().await < target_index && testbed.site.now() < deadline {
             tokio::time::sleep(10 * POLL).await;
         }
     }
 
-    /// Sees the victim end. One that may go on is killed after a while, so that a late end is not
-    /// taken for a fault of its own.
+    /// Waits for `victim` to exit after its fault has fired, and records a failure if it survives
+    /// an abort or a panic.
+    ///
+    /// After an abort, a panic or an error, a surviving victim is killed, so that a late exit is
+    /// not mistaken for a separate failure.
     async fn await_end(&self, testbed: &mut Testbed, victim: Member, action: &str) {
-        let deadly = matches!(action, "abort" | "panic");
+        let is_fatal = matches!(action, "abort" | "panic");
 
-        // A supervisor's fault ends the supervisor, which is a child of the victim.
-        let must_end = deadly && self.point.program != Program::Supervisor;
+        // A fault in a job's supervisor ends only the supervisor, which is a child process of the
+        // victim.
+        let must_exit = is_fatal && self.point.program != Program::Supervisor;
         let Some(process) = testbed.process(victim) else { return };
-        let ended = process.wait(if must_end { PATIENCE } else { MAY_END_WITHIN }).await.is_some();
-        if must_end && !ended {
+        let exited =
+            process.wait(if must_exit { PATIENCE } else { MAY_END_WITHIN }).await.is_some();
+        if must_exit && !exited {
             testbed.not_up(
                 &victim.to_string(),
                 format!("it went on after a {action} at {}", self.point.name),
             );
         }
 
-        if deadly || action == "error" {
+        if is_fatal || action == "error" {
             kill(testbed, victim);
         }
     }
@@ -243,6 +268,8 @@ impl Nemesis for Crash {
 
     async fn heal(&mut self, testbed: &mut Testbed) -> anyhow::Result<()> {
         let Some(victim) = self.hit.take() else { return Ok(()) };
+
+        // Sometimes kill the victim a second time, while it recovers.
         if testbed.process(victim).is_none() && testbed.rng.random_bool(0.12) {
             testbed.start_member(victim)?;
             tokio::time::sleep(Duration::from_millis(testbed.rng.random_range(5..400))).await;
@@ -252,15 +279,17 @@ impl Nemesis for Crash {
     }
 }
 
+/// Returns the handle for the control socket through which faults are armed in `member`.
 fn control(testbed: &Testbed, member: Member) -> Control {
     Control::of(&testbed.dir.join(member.to_string()))
 }
 
-/// Arms `fault` in a process, which may have been started a moment ago.
+/// Arms `fault` in a process. Waits first for its control socket, because the process may have just
+/// started.
 async fn arm(testbed: &Testbed, member: Member, fault: &str) -> anyhow::Result<()> {
     let control = control(testbed, member);
-    let end = testbed.site.now() + PATIENCE;
-    while control.hits().is_err() && testbed.site.now() < end {
+    let deadline = testbed.site.now() + PATIENCE;
+    while control.hits().is_err() && testbed.site.now() < deadline {
         tokio::time::sleep(POLL).await;
     }
     control.arm(fault)
@@ -272,6 +301,7 @@ fn kill(testbed: &mut Testbed, member: Member) {
     }
 }
 
+/// Returns the environment variables that `member` gets at its next start.
 fn environment(testbed: &mut Testbed, member: Member) -> &mut Environment {
     match member {
         Member::Master(number) => &mut testbed.cluster.fleet.masters[number].environment,

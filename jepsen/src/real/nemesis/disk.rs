@@ -1,8 +1,8 @@
-//! Disks that are full, and disks that are slow.
+//! Full disks and slow disks.
 //!
-//! A full one is filled to the last blocks by a file that another program may have written there. A
-//! slow one is throttled by the control group of its master's process (cgroup v1, `blkio`), which
-//! is entered when the process starts.
+//! A disk is filled almost completely with one large file, as if another program had written it. A
+//! disk is slowed by putting its master's process into a throttled control group (cgroup v1,
+//! `blkio`). If the master restarts during the fault, the new process enters the same group.
 
 use super::{Made, Nemesis};
 use crate::real::inside::Absent;
@@ -20,25 +20,28 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-/// What is left of a full disk, in bytes: below an eighth of any reserve.
+/// The free space left on a full disk, in bytes. It is less than an eighth of any disk reserve.
 const LEFT_BYTES: u64 = 1_500_000;
 
-/// The controller of block devices.
+/// The directory of the cgroup controller for block devices.
 const CONTROLLER: &str = "/sys/fs/cgroup/blkio";
 
-/// Writes a second that a slow disk takes.
+/// The number of writes per second that a slow disk allows.
 const SLOW_IOPS: u32 = 25;
 
-/// How long a sync of a few blocks must take for a disk to be slow: three writes at [`SLOW_IOPS`].
+/// The minimum time that syncing a few blocks must take for a disk to count as slow: roughly three
+/// writes at [`SLOW_IOPS`].
 const SLOW_SYNC: Duration = Duration::from_millis(60);
 
-/// How long a refused write may take.
+/// The time to wait for a master with a full disk to reject a write.
 const REFUSAL_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// Full disks.
+/// A nemesis that fills the disk of one master, the leader every other time.
 #[derive(Default)]
 pub struct Full {
+    /// The index of the affected master and the file that fills its disk.
     ballast: Option<(usize, PathBuf)>,
+    /// The number of faults so far.
     next: usize,
 }
 
@@ -74,29 +77,33 @@ impl Nemesis for Full {
 
     async fn observed(&mut self, testbed: &mut Testbed) -> anyhow::Result<Option<String>> {
         let Some((number, _)) = &self.ballast else { return Ok(None) };
-        let (number, name) = (*number, testbed.name(*number));
+        let number = *number;
+        let name = testbed.name(number);
+
+        // A master can react to a full disk in three ways. First, it may exit.
         if let Some(process) = &mut testbed.cluster.fleet.masters[number].process
-            && let Some(ending) = process.ending()
+            && let Some(exit) = process.ending()
         {
             testbed.cluster.fleet.masters[number].process = None;
-            return Ok(Some(format!("{name} ended: {:?}", ending.said.last())));
+            return Ok(Some(format!("{name} ended: {:?}", exit.said.last())));
         }
 
-        let said =
-            testbed.cluster.fleet.masters[number].process.as_ref().map(|process| process.said());
-        if said.is_some_and(|said| {
-            said.lines().last().is_some_and(|line| line.contains("waits for room"))
-        }) {
+        // Second, it may log that it is waiting for free space.
+        let process = testbed.cluster.fleet.masters[number].process.as_ref();
+        let log = process.map(|process| process.said()).unwrap_or_default();
+        if log.lines().last().is_some_and(|line| line.contains("waits for room")) {
             return Ok(Some(format!("{name} waits for room")));
         }
 
+        // Third, it may reject a write.
         let mut client = testbed.cluster.client(number);
-        let asked = client.put::<_, Value>("/v1/config/drain_spread_ms", &400);
-        let refused = tokio::time::timeout(REFUSAL_TIMEOUT, asked).await.ok().and_then(Result::err);
-        let words = refused.map(|error| error.to_string()).unwrap_or_default();
-        Ok(words
+        let request = client.put::<_, Value>("/v1/config/drain_spread_ms", &400);
+        let rejection =
+            tokio::time::timeout(REFUSAL_TIMEOUT, request).await.ok().and_then(Result::err);
+        let message = rejection.map(|error| error.to_string()).unwrap_or_default();
+        Ok(message
             .contains("is exhausted")
-            .then(|| format!("{name} refused: {}", words.lines().next().unwrap_or_default())))
+            .then(|| format!("{name} refused: {}", message.lines().next().unwrap_or_default())))
     }
 
     async fn heal(&mut self, _testbed: &mut Testbed) -> anyhow::Result<()> {
@@ -107,12 +114,13 @@ impl Nemesis for Full {
     }
 }
 
-/// Fills the disk of `data` up to [`LEFT_BYTES`].
+/// Grows the file `ballast` until the disk that holds `data` has only [`FULL_DISK_FREE_BYTES`]
+/// free.
 fn fill(data: &Path, ballast: &Path) -> anyhow::Result<()> {
     let file = File::create(ballast)?;
     let mut length = 0;
 
-    // What is free changes while a master writes: three times are enough.
+    // The free space changes while the master writes, so repeat. Three rounds are enough.
     for _ in 0..3 {
         let volume = statvfs(data)?;
         let free = volume.f_bavail.saturating_mul(volume.f_frsize).saturating_sub(LEFT_BYTES);
@@ -123,9 +131,11 @@ fn fill(data: &Path, ballast: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Slow disks.
+/// A nemesis that limits the leader's disk to [`SLOW_IOPS`] writes per second.
 #[derive(Default)]
 pub struct Slow {
+    /// The index of the affected master, the directory of its control group, and its device as
+    /// `major:minor`.
     throttled: Option<(usize, PathBuf, String)>,
     clock: SystemClock,
 }
@@ -157,14 +167,18 @@ impl Nemesis for Slow {
     async fn make(&mut self, testbed: &mut Testbed) -> anyhow::Result<Made> {
         let number = testbed.draw(1, true).await[0];
         let name = testbed.name(number);
+
+        // Create a control group that throttles the master's device.
         let group =
             Path::new(CONTROLLER).join(format!("saltern-jepsen-{}-{name}", std::process::id()));
         fs::create_dir_all(&group).with_context(|| group.display().to_string())?;
-        let device = stat(&testbed.cluster.fleet.masters[number].data())?.st_dev;
+        let device = stat(testbed.cluster.fleet.masters[number].data())?.st_dev;
         let device = format!("{}:{}", major(device), minor(device));
         self.throttled = Some((number, group.clone(), device.clone()));
         testbed.harm();
         throttle(&group, &device, SLOW_IOPS)?;
+
+        // Move the master into the group. The variable makes a restarted master enter it too.
         let process = testbed.cluster.fleet.masters[number].process.as_ref().context("it runs")?;
         fs::write(group.join("cgroup.procs"), process.id().to_string())?;
         let variables = &mut testbed.cluster.fleet.masters[number].environment;
@@ -177,6 +191,8 @@ impl Nemesis for Slow {
 
     async fn observed(&mut self, testbed: &mut Testbed) -> anyhow::Result<Option<String>> {
         let Some((number, group, _)) = &self.throttled else { return Ok(None) };
+
+        // Time four synced writes from a shell in the same control group.
         let probe = testbed.cluster.fleet.masters[*number].data().join("probe.tmp~");
         let script = format!(
             "echo $$ >'{}/cgroup.procs'; dd if=/dev/zero of='{}' bs=4096 count=4 oflag=dsync \
@@ -186,13 +202,13 @@ impl Nemesis for Slow {
             probe.display()
         );
 
-        let begun = self.clock.monotonic();
+        let started_at = self.clock.monotonic();
         let status =
             tokio::task::spawn_blocking(move || Command::new("sh").args(["-c", &script]).status())
                 .await??;
-        let took = self.clock.monotonic().saturating_sub(begun);
-        let seen = status.success() && took >= SLOW_SYNC;
-        Ok(seen.then(|| format!("four synced blocks took {} ms", took.as_millis())))
+        let took = self.clock.monotonic().saturating_sub(started_at);
+        let is_slow = status.success() && took >= SLOW_SYNC;
+        Ok(is_slow.then(|| format!("four synced blocks took {} ms", took.as_millis())))
     }
 
     async fn heal(&mut self, testbed: &mut Testbed) -> anyhow::Result<()> {
@@ -220,7 +236,8 @@ impl Drop for Slow {
     }
 }
 
-/// So many writes a second for the processes of `group` on `device`; 0 for as many as it can.
+/// Limits the processes of the control group `group` to `iops` writes per second on `device`. A
+/// value of 0 removes the limit.
 fn throttle(group: &Path, device: &str, iops: u32) -> std::io::Result<()> {
     fs::write(group.join("blkio.throttle.write_iops_device"), format!("{device} {iops}\n"))
 }

@@ -1,4 +1,5 @@
-//! kill -9: the leader, a follower, as many as may die, or more; or a minion.
+//! Nemeses that kill processes with SIGKILL: the leader, a follower, a minority or a majority of
+//! the masters, all masters, or a minion.
 
 use super::{Made, Nemesis};
 use crate::real::testbed::{Member, Testbed};
@@ -6,23 +7,24 @@ use async_trait::async_trait;
 use saltern_lab::fleet::process::{Process, kill_all_of};
 use std::ops::Range;
 
-/// Who dies.
+/// The group of masters that a fault targets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Who {
-    /// The one who leads.
+    /// The current leader.
     Leader,
-    /// One who does not.
+    /// One master that is not the leader.
     Follower,
-    /// The leader and others, a minority together.
+    /// The largest possible minority, including the leader.
     Minority,
-    /// A majority, the leader among them.
+    /// The smallest possible majority, including the leader.
     Majority,
     /// Every master.
     All,
 }
 
 impl Who {
-    /// How many of `masters` that are, and whether the leader is one of them.
+    /// Returns the size of this group in a cluster of `masters` masters, and whether it includes
+    /// the leader.
     pub fn of(self, masters: usize) -> (usize, bool) {
         match self {
             Self::Leader => (1, true),
@@ -33,7 +35,7 @@ impl Who {
         }
     }
 
-    /// For people.
+    /// Returns the name of this group for use in messages.
     pub fn word(self) -> &'static str {
         match self {
             Self::Leader => "the leader",
@@ -45,18 +47,22 @@ impl Who {
     }
 }
 
-/// kill -9.
+/// A nemesis that kills masters with SIGKILL and restarts them when it heals.
 pub struct Kill {
+    /// The groups of masters to cycle through.
     whom: Vec<Who>,
     hold_ms: Range<u64>,
+    /// The number of faults so far, which selects the next group.
     next: usize,
+    /// The indexes of the masters that the current fault has killed.
     dead: Vec<usize>,
 }
 
 impl Kill {
-    /// Kills these, in turn, and leaves them dead for so long.
-    pub fn new(whom: &[Who], hold_ms: Range<u64>) -> Self {
-        Self { whom: whom.to_vec(), hold_ms, next: 0, dead: Vec::new() }
+    /// Creates a nemesis that kills each of `groups` in turn, and leaves the masters down for a
+    /// random time in `hold_ms`.
+    pub fn new(groups: &[Who], hold_ms: Range<u64>) -> Self {
+        Self { whom: groups.to_vec(), hold_ms, next: 0, dead: Vec::new() }
     }
 }
 
@@ -71,12 +77,12 @@ impl Nemesis for Kill {
     }
 
     async fn make(&mut self, testbed: &mut Testbed) -> anyhow::Result<Made> {
-        let who = self.whom[self.next % self.whom.len()];
+        let group = self.whom[self.next % self.whom.len()];
         self.next += 1;
-        let (count, with_leader) = who.of(testbed.masters());
+        let (count, with_leader) = group.of(testbed.masters());
 
-        // The victim must really be the leader: gaps after the death of leaders have limits of
-        // their own.
+        // Wait for a leader if it is to be killed. Availability gaps after a leader's death have
+        // their own limits, so the victim must really be the leader.
         let leader =
             if with_leader { Some(testbed.leader_soon().await?) } else { testbed.leader().await };
         let victims = testbed.draw_beside(leader, count, with_leader);
@@ -84,10 +90,16 @@ impl Nemesis for Kill {
             testbed.apart.mark(0..testbed.masters());
         }
 
-        // A death counts when the process was there and was waited for.
-        self.dead = victims.iter().copied().filter(|number| testbed.kill(*number)).collect();
+        // A kill counts only if the process was running and its exit was awaited.
+        self.dead.clear();
+        for number in &victims {
+            if testbed.kill(*number) {
+                self.dead.push(*number);
+            }
+        }
+
         let names = testbed.names(&victims);
-        Ok(Made::new(format!("kill {}: {names:?}", who.word()), names))
+        Ok(Made::new(format!("kill {}: {names:?}", group.word()), names))
     }
 
     async fn observed(&mut self, _testbed: &mut Testbed) -> anyhow::Result<Option<String>> {
@@ -102,14 +114,17 @@ impl Nemesis for Kill {
     }
 }
 
-/// kill -9 of a minion.
+/// A nemesis that kills a random job-running minion with SIGKILL.
 pub struct KillMinion {
+    /// Whether the minion's running jobs are killed too.
     with_jobs: bool,
+    /// Whether the last fault killed a running process.
     died: bool,
 }
 
 impl KillMinion {
-    /// Kills the agent alone or, as when its machine dies, `with_jobs`.
+    /// Creates a nemesis that kills only the minion's agent process or, if `with_jobs` is set, also
+    /// its jobs, as when the whole machine fails.
     pub fn new(with_jobs: bool) -> Self {
         Self { with_jobs, died: false }
     }

@@ -1,4 +1,4 @@
-//! Leadership is handed over on request, under load.
+//! Leadership transfers, requested through the API while the cluster is under load.
 
 use super::{Made, Nemesis};
 use crate::real::testbed::{CHANGE_TIMEOUT, Testbed};
@@ -8,16 +8,18 @@ use saltern_wire::api::member::{TransferAnswer, TransferRequest};
 use std::ops::Range;
 use std::time::Duration;
 
-/// How often it is asked for until another master takes over.
+/// The maximum number of transfer requests for one fault.
 const TRIES: usize = 5;
 
-/// Pause between two of them.
+/// The pause between two transfer requests.
 const AGAIN: Duration = Duration::from_millis(300);
 
-/// Hand-overs.
+/// A nemesis that transfers the leadership to a random follower.
 #[derive(Default)]
 pub struct Lead {
+    /// The index of the leader before the last transfer request.
     from: Option<usize>,
+    /// The response to the last transfer request, or `None` if it failed or timed out.
     answer: Option<TransferAnswer>,
 }
 
@@ -32,41 +34,45 @@ impl Nemesis for Lead {
     }
 
     async fn make(&mut self, testbed: &mut Testbed) -> anyhow::Result<Made> {
-        let mut last = None;
+        let mut last_fault = None;
         for _ in 0..TRIES {
             let from = testbed.leader_soon().await?;
             let to = testbed.follower().await;
             let name = testbed.name(to);
             let request = TransferRequest { to: Some(name.clone()), dry_run: false };
+
             testbed.harm();
             let mut client = testbed.client();
-            let asked = client.post::<_, TransferAnswer>("/v1/cluster/transfer-leader", &request);
-            let answer =
-                tokio::time::timeout(CHANGE_TIMEOUT, asked).await.ok().and_then(Result::ok);
-            (self.from, self.answer) = (Some(from), answer.map(|answer| answer.value));
-            let words = format!("leadership handed over: from {} to {name}", testbed.name(from));
-            last = Some(Made::new(words, testbed.names(&[from])));
-            if self.answer.as_ref().is_some_and(|answer| answer.changed) {
+            let pending = client.post::<_, TransferAnswer>("/v1/cluster/transfer-leader", &request);
+            let response =
+                tokio::time::timeout(CHANGE_TIMEOUT, pending).await.ok().and_then(Result::ok);
+            self.from = Some(from);
+            self.answer = response.map(|response| response.value);
+
+            let description =
+                format!("leadership handed over: from {} to {name}", testbed.name(from));
+            last_fault = Some(Made::new(description, testbed.names(&[from])));
+            if self.answer.as_ref().is_some_and(|response| response.changed) {
                 break;
             }
 
-            // Refused while the one who is to lead lags, or has just come back: another one may
-            // not.
+            // The transfer is refused if the chosen follower lags or has just restarted. Try again,
+            // possibly with another follower.
             tokio::time::sleep(AGAIN).await;
         }
 
-        last.context("it was asked for at least once")
+        last_fault.context("it was asked for at least once")
     }
 
     async fn observed(&mut self, testbed: &mut Testbed) -> anyhow::Result<Option<String>> {
-        let leader = testbed.leader().await;
-        let told = self.answer.as_ref().filter(|answer| answer.changed);
-        let Some(leader) = leader.filter(|leader| Some(*leader) != self.from || told.is_some())
-        else {
+        let Some(leader) = testbed.leader().await else { return Ok(None) };
+        let transfer = self.answer.as_ref().filter(|response| response.changed);
+        if Some(leader) == self.from && transfer.is_none() {
             return Ok(None);
-        };
+        }
 
-        let took = told.map(|told| format!(", {} ms", told.took_ms)).unwrap_or_default();
+        let took =
+            transfer.map(|transfer| format!(", {} ms", transfer.took_ms)).unwrap_or_default();
         Ok(Some(format!("{} leads{took}", testbed.name(leader))))
     }
 

@@ -1,5 +1,5 @@
-//! Membership: a master is demoted and promoted again, or removed for good and another one joins
-//! under its name.
+//! Membership changes. A master is either demoted and promoted again, or removed permanently and
+//! replaced by a new master with the same name.
 
 use super::roll::change;
 use super::{Made, Nemesis};
@@ -11,21 +11,27 @@ use saltern_wire::api::member::MemberChange;
 use std::ops::Range;
 use std::path::Path;
 
-/// How a removed master ends (sysexits.h: no permission).
+/// The exit code of a master that was removed from the cluster (`EX_NOPERM` in sysexits.h).
 const EXIT_REMOVED: i32 = 77;
 
-/// Changes of the members.
+/// A nemesis that alternates between removing a master and demoting one to a learner.
 #[derive(Default)]
 pub struct Membership {
+    /// The number of faults so far, which selects the next kind of change.
     next: usize,
+    /// The change that has not been healed yet.
     struck: Option<Struck>,
 }
 
+/// A removal or demotion of a master that has not been undone yet.
 struct Struck {
+    /// The index of the master in the testbed.
     number: usize,
+    /// Whether the master was removed rather than demoted.
     removed: bool,
-    /// Its number before.
+    /// The master's Raft id before the change.
     id: MasterId,
+    /// The evidence that the change took effect, if there is any.
     seen: Option<String>,
 }
 
@@ -48,15 +54,15 @@ impl Nemesis for Membership {
         let number = testbed.draw(1, with_leader).await[0];
         let id = id_of(testbed, number).await?;
         testbed.harm();
-        let seen =
+        let evidence =
             if removed { remove(testbed, number).await? } else { demote(testbed, number).await? };
-        self.struck = Some(Struck { number, removed, id, seen });
-        let word = if removed { "removed" } else { "demoted" };
-        Ok(Made::new(format!("member {word}: {}", testbed.name(number)), testbed.names(&[number])))
+        self.struck = Some(Struck { number, removed, id, seen: evidence });
+        let verb = if removed { "removed" } else { "demoted" };
+        Ok(Made::new(format!("member {verb}: {}", testbed.name(number)), testbed.names(&[number])))
     }
 
     async fn observed(&mut self, _testbed: &mut Testbed) -> anyhow::Result<Option<String>> {
-        Ok(self.struck.as_ref().and_then(|struck| struck.seen.clone()))
+        Ok(self.struck.as_ref().and_then(|active| active.seen.clone()))
     }
 
     async fn heal(&mut self, testbed: &mut Testbed) -> anyhow::Result<()> {
@@ -68,9 +74,9 @@ impl Nemesis for Membership {
         join_anew(testbed, number).await?;
         testbed.cluster.wait_for_serving(number, UP_TIMEOUT).await?;
         testbed.wait_for_voters().await?;
-        let fresh = id_of(testbed, number).await?;
+        let new_id = id_of(testbed, number).await?;
         ensure!(
-            fresh != id,
+            new_id != id,
             "{} came back under the number {id} that it had",
             testbed.name(number)
         );
@@ -78,50 +84,62 @@ impl Nemesis for Membership {
     }
 }
 
-/// The number of a master, as another one sees it.
+/// Returns the Raft id of master `number`, as listed by any running master that has a quorum.
+///
+/// Fails if no such master lists it within [`UP_TIMEOUT`].
 pub async fn id_of(testbed: &Testbed, number: usize) -> anyhow::Result<MasterId> {
     let name = testbed.name(number);
-    let end = testbed.site.now() + UP_TIMEOUT;
+    let deadline = testbed.site.now() + UP_TIMEOUT;
     loop {
-        for asked in testbed.running() {
-            let status = testbed.status(asked).await.filter(|status| status.quorum);
+        for other in testbed.running() {
+            let status = testbed.status(other).await.filter(|status| status.quorum);
             let member = status
                 .and_then(|status| status.members.into_iter().find(|member| member.name == name));
             if let Some(member) = member {
                 return Ok(member.id);
             }
         }
-        ensure!(testbed.site.now() < end, "no master lists {name}");
+        ensure!(testbed.site.now() < deadline, "no master lists {name}");
     }
 }
 
+/// Demotes a master to a learner. Returns a description of the evidence if another master then
+/// lists it as a learner.
 async fn demote(testbed: &mut Testbed, number: usize) -> anyhow::Result<Option<String>> {
     change(testbed, MemberChange::Demote, number).await?;
     let name = testbed.name(number);
-    let asked =
+    let witness =
         testbed.running().into_iter().find(|other| *other != number).context("another one runs")?;
-    let status = testbed.status(asked).await;
+    let status = testbed.status(witness).await;
     let role = status
         .and_then(|status| status.members.into_iter().find(|member| member.name == name))
         .map(|member| member.role);
     Ok(role.filter(|role| role == "learner").map(|_| format!("{name} was a learner")))
 }
 
-/// Removes a master that runs, and waits for its own end.
+/// Removes a running master from the cluster and waits for it to exit by itself. Returns a
+/// description of the evidence if the exit code shows that the master noticed its removal, and
+/// `None` for any other exit.
+///
+/// Fails if the master was not running, or if the removal or the exit takes too long.
 pub async fn remove(testbed: &mut Testbed, number: usize) -> anyhow::Result<Option<String>> {
     change(testbed, MemberChange::Remove, number).await?;
     let name = testbed.name(number);
     let process = testbed.cluster.fleet.masters[number].process.as_mut().context("it ran")?;
-    let ending = process
+    let exit = process
         .wait(UP_TIMEOUT)
         .await
         .with_context(|| format!("{name} was removed and goes on"))?;
     testbed.cluster.fleet.masters[number].process = None;
-    let code = ending.status.code();
+    let code = exit.status.code();
     Ok((code == Some(EXIT_REMOVED)).then(|| format!("{name} ended with {EXIT_REMOVED} by itself")))
 }
 
-/// Empties a master's disk, joins it as a new one under its name and starts it.
+/// Deletes the data of a stopped master, joins it to the cluster as a new member with the same
+/// name, and starts it.
+///
+/// Fails if the data cannot be deleted, no join token can be obtained, or the join or the start
+/// fails.
 pub async fn join_anew(testbed: &mut Testbed, number: usize) -> anyhow::Result<()> {
     empty(&testbed.cluster.fleet.masters[number].data())?;
     let token = token(testbed).await?;
@@ -129,21 +147,23 @@ pub async fn join_anew(testbed: &mut Testbed, number: usize) -> anyhow::Result<(
     testbed.start(number)
 }
 
-/// A token for one master, from any master that gives one.
+/// Requests a single-use join token from any running master, retrying until [`UP_TIMEOUT`].
 async fn token(testbed: &Testbed) -> anyhow::Result<String> {
     use saltern_wire::api::{JoinTokenRequest, JoinTokenView};
 
     let request = JoinTokenRequest { ttl_ms: 600_000, uses: 1 };
-    let end = testbed.site.now() + UP_TIMEOUT;
+    let deadline = testbed.site.now() + UP_TIMEOUT;
     loop {
         match testbed.client().post::<_, JoinTokenView>("/v1/cluster/join-token", &request).await {
-            Ok(answer) => return Ok(answer.value.token),
-            Err(error) => ensure!(testbed.site.now() < end, "no token: {error}"),
+            Ok(response) => return Ok(response.value.token),
+            Err(error) => ensure!(testbed.site.now() < deadline, "no token: {error}"),
         }
     }
 }
 
-/// Deletes what is in a directory, which may be a mount, and leaves the directory.
+/// Deletes the contents of `dir` but not the directory itself, which may be a mount point.
+///
+/// Fails if an entry cannot be listed or deleted.
 pub fn empty(dir: &Path) -> anyhow::Result<()> {
     for entry in std::fs::read_dir(dir)? {
         let path = entry?.path();

@@ -1,32 +1,33 @@
-//! Nemeses: each makes one kind of fault, says what showed that it was there, and heals it. One a
-//! file.
+//! Nemeses, as in Jepsen. Each injects one kind of fault, reports evidence that the fault really
+//! happened, and heals it.
 //!
 //! ```text
-//!   make ─▶ held for a while, under load ─▶ observed? ─▶ heal ─▶ every master serves again ─▶ next
+//!   inject ─▶ hold under load ─▶ find evidence ─▶ heal ─▶ every master serves again ─▶ next fault
 //! ```
 //!
-//! | file | what it does | what shows it |
+//! | module | fault | evidence |
 //! |---|---|---|
-//! | [`partition`] | grudges between hosts | packets that were dropped |
-//! | [`kill`] | kill -9 | the end of the process |
-//! | [`crash`] | an abort, a panic, an error or a stall at a fault point | the point's line in the log |
+//! | [`partition`] | network partitions between hosts | dropped packets |
+//! | [`kill`] | SIGKILL | the process exits |
+//! | [`crash`] | an abort, panic, error or stall at a fault point | the point's line in the log |
 //! | [`pause`] | SIGSTOP | no thread runs |
-//! | [`power`] | disks lose what was not synced | the file system takes no writes, and was mounted anew |
-//! | [`clock`] | wall clocks step, run fast, run slow | what the master writes into its log |
-//! | [`disk`] | full and slow disks | a refusal by name; a sync that takes long |
-//! | [`corrupt`] | bit flips and truncation while a master is down | `saltern-master check` complains |
-//! | [`member`] | demoted and promoted; removed and joined anew | the list of members |
-//! | [`lead`] | leadership is handed over | another leader |
-//! | [`roll`] | drained, stopped, started, one after the other | a process ended with 0 |
-//! | [`snapshot`] | a master is away until only a snapshot brings it back | its log says that it installed one |
-//! | [`quorum`] | a majority of the disks is gone for good; a survivor recovers | a higher generation |
-//! | [`storm`] | minions all at once: cut off, restarted | the swarm counts who was lost |
-//! | [`usurp`] | a bit flips in the log of one of those that acknowledged; the rest of them die | `check` complains; packets that were dropped |
-//! | [`choreography`] | what broke other systems: several of these at one time | all of them |
+//! | [`power`] | disks lose unsynced data | the file system rejects writes and is remounted |
+//! | [`clock`] | wall clocks jump, run fast or run slow | the timestamps in the master's log |
+//! | [`disk`] | full and slow disks | a disk-space error; a slow sync |
+//! | [`corrupt`] | bit flips and truncation on a stopped master | `saltern-master check` fails |
+//! | [`member`] | a master is demoted and promoted, or removed and rejoined | the member list |
+//! | [`lead`] | leadership is transferred | a different leader |
+//! | [`roll`] | masters are drained and restarted one by one | the process exits with 0 |
+//! | [`snapshot`] | a master is offline until it needs a snapshot | it logs the installation |
+//! | [`quorum`] | a majority of disks is lost and a survivor recovers | a higher generation |
+//! | [`storm`] | many minions are cut off or restarted at once | the swarm counts reconnects |
+//! | [`usurp`] | one log is corrupted and its peers die | `check` fails; dropped packets |
+//! | [`choreography`] | combinations that broke other systems | the evidence of each part |
 //!
-//! **Invariants.** A strike that was not observed fails the run: it showed nothing. Whatever a
-//! nemesis made, it heals, also when it saw nothing. **It refuses** to strike where the machine
-//! cannot: [`Nemesis::possible`] names what is missing, and the run says so.
+//! A fault without evidence fails the run, because it tested nothing. A nemesis always heals its
+//! fault, even if it found no evidence. If this machine cannot produce a fault,
+//! [`Nemesis::check_supported`] names the missing feature, and the run reports it instead of using
+//! that nemesis.
 
 pub mod choreography;
 pub mod clock;
@@ -51,44 +52,55 @@ use async_trait::async_trait;
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-/// What was done, for the history.
+/// A description of a fault that a nemesis has injected, for the history of the run.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Made {
-    /// In words.
+    /// The fault, described for a human reader.
     pub words: String,
-    /// Whose processes, jobs or sessions it may have hurt.
+    /// The names of the masters and minions whose processes, jobs or sessions the fault may have
+    /// affected.
     pub victims: BTreeSet<String>,
 }
 
 impl Made {
-    /// What was done, to these.
-    pub fn new(words: impl Into<String>, victims: BTreeSet<String>) -> Self {
-        Self { words: words.into(), victims }
+    /// Creates the record of a fault that affected the masters and minions named in `victims`.
+    pub fn new(description: impl Into<String>, victims: BTreeSet<String>) -> Self {
+        Self { words: description.into(), victims }
     }
 }
 
-/// A maker of faults.
+/// A source of one kind of fault. The run injects the fault, holds it for a while, looks for
+/// evidence of it and heals it.
 #[async_trait]
 pub trait Nemesis: Send {
-    /// Its name in mixes and reports.
+    /// Returns the name of this nemesis in test mixes and reports.
     fn name(&self) -> &'static str;
 
-    /// What this machine lacks for it, if anything.
+    /// Checks that this machine and testbed can produce the fault.
+    ///
+    /// Fails with the name of the missing feature if they cannot.
     fn possible(&self, _testbed: &Testbed) -> Result<(), Absent> {
         Ok(())
     }
 
-    /// How long a fault is held, in milliseconds; drawn from here.
+    /// Returns the range from which the time to hold the fault is chosen, in milliseconds.
     fn hold_ms(&self) -> Range<u64> {
         500..2_500
     }
 
-    /// Makes the fault.
+    /// Injects the fault and returns a description of it.
+    ///
+    /// Fails if the fault cannot be injected.
     async fn make(&mut self, testbed: &mut Testbed) -> anyhow::Result<Made>;
 
-    /// What shows that it was there, in words; nothing if nothing does (yet).
+    /// Returns a description of the evidence that the fault really happened, or `None` if there is
+    /// no evidence yet.
+    ///
+    /// Fails if the testbed cannot be inspected.
     async fn observed(&mut self, testbed: &mut Testbed) -> anyhow::Result<Option<String>>;
 
-    /// Takes it back. Masters that do not run are started by the caller.
+    /// Undoes the fault. The caller starts any masters that are still stopped afterwards.
+    ///
+    /// Fails if the fault cannot be undone.
     async fn heal(&mut self, testbed: &mut Testbed) -> anyhow::Result<()>;
 }

@@ -1,5 +1,5 @@
-//! Partitions: packets between hosts are dropped, lost by chance or answered with resets, until
-//! healed.
+//! Network partitions. Until the fault is healed, packets between some hosts are dropped, lost at
+//! random, or rejected with TCP resets.
 
 use super::{Made, Nemesis};
 use crate::real::net::grudge::{Grudge, Shape};
@@ -7,21 +7,24 @@ use crate::real::testbed::Testbed;
 use async_trait::async_trait;
 use std::ops::Range;
 
-/// Partitions of some shapes, in turn.
+/// A nemesis that cycles through a list of partition shapes.
 pub struct Partition {
     shapes: Vec<Shape>,
+    /// The position of the next shape in the cycle.
     next: usize,
+    /// The network's count of dropped packets before the current fault.
     dropped_before: u64,
     hold_ms: Range<u64>,
 }
 
 impl Partition {
-    /// Partitions of these shapes, one after the other, each held this long.
+    /// Creates a nemesis that uses each of `shapes` in turn, and holds each partition for a random
+    /// time in `hold_ms`.
     pub fn new(shapes: &[Shape], hold_ms: Range<u64>) -> Self {
         Self { shapes: shapes.to_vec(), next: 0, dropped_before: 0, hold_ms }
     }
 
-    /// Every shape.
+    /// Creates a nemesis that cycles through all partition shapes.
     pub fn every() -> Self {
         Self::new(&Shape::ALL, 1_500..6_000)
     }
@@ -38,32 +41,35 @@ impl Nemesis for Partition {
     }
 
     async fn make(&mut self, testbed: &mut Testbed) -> anyhow::Result<Made> {
-        // The first of the seed is drawn, so that short runs of different seeds begin differently.
+        // Start at a random shape, so that short runs with different seeds test different shapes.
         if self.next == 0 {
             self.next = testbed.pick(0..self.shapes.len());
         }
 
         let shape = self.shapes[self.next % self.shapes.len()];
         self.next += 1;
+
+        // Turn the shape into a grudge, which lists the links to block.
         let leader = testbed.leader_soon().await?;
         let masters: Vec<usize> = (0..testbed.masters()).collect();
         let others = testbed.net.others();
         let mut grudge = shape.grudge(&masters, leader, &others, &mut testbed.rng);
         if grudge.is_none() {
-            // Three masters have no ring.
+            // The shape does not fit this cluster (a ring needs more than three masters), so
+            // isolate a single master instead.
             grudge = Shape::Alone.grudge(&masters, leader, &others, &mut testbed.rng);
         }
 
         self.dropped_before = testbed.net.dropped()?;
-        let lonely = apply(testbed, &grudge)?;
-        let words = format!(
+        let isolated = apply(testbed, &grudge)?;
+        let description = format!(
             "partition {}: {} leads, kept from a majority {:?}",
             shape.word(),
             testbed.name(leader),
-            testbed.names(&lonely)
+            testbed.names(&isolated)
         );
 
-        Ok(Made::new(words, testbed.names(&lonely)))
+        Ok(Made::new(description, testbed.names(&isolated)))
     }
 
     async fn observed(&mut self, testbed: &mut Testbed) -> anyhow::Result<Option<String>> {
@@ -76,12 +82,16 @@ impl Nemesis for Partition {
     }
 }
 
-/// Makes a grudge the only one; gives the masters that it may keep from a leader with a
-/// majority, who are marked first.
+/// Replaces the current network partition with `grudge`, the set of links to block.
+///
+/// Returns the indexes of the masters that may now be cut off from a leader with a majority. They
+/// are marked as isolated before any link is blocked.
+///
+/// Fails if the network rules cannot be changed.
 pub fn apply(testbed: &mut Testbed, grudge: &Grudge) -> anyhow::Result<Vec<usize>> {
-    let lonely: Vec<usize> = testbed.net.doubtful(grudge).into_iter().collect();
-    testbed.apart.mark(lonely.iter().copied());
+    let isolated: Vec<usize> = testbed.net.doubtful(grudge).into_iter().collect();
+    testbed.apart.mark(isolated.iter().copied());
     testbed.harm();
     testbed.net.apply(grudge)?;
-    Ok(lonely)
+    Ok(isolated)
 }

@@ -1,4 +1,5 @@
-//! SIGSTOP: a master that neither dies nor answers, and wakes up with what it knew.
+//! Process pauses with SIGSTOP. A paused master neither exits nor responds, and it resumes with an
+//! outdated view of the cluster.
 
 use super::kill::Who;
 use super::{Made, Nemesis};
@@ -6,19 +7,23 @@ use crate::real::testbed::Testbed;
 use async_trait::async_trait;
 use std::ops::Range;
 
-/// SIGSTOP.
+/// A nemesis that pauses masters with SIGSTOP and resumes them when it heals.
 pub struct Pause {
+    /// The groups of masters to cycle through.
     whom: Vec<Who>,
     hold_ms: Range<u64>,
+    /// The number of faults so far, which selects the next group.
     next: usize,
+    /// The indexes of the masters that the current fault has paused.
     stopped: Vec<usize>,
+    /// The number of paused masters whose threads all stopped in time.
     asleep: usize,
 }
 
 impl Pause {
-    /// Stops these, in turn, for so long.
-    pub fn new(whom: &[Who], hold_ms: Range<u64>) -> Self {
-        Self { whom: whom.to_vec(), hold_ms, next: 0, stopped: Vec::new(), asleep: 0 }
+    /// Creates a nemesis that pauses each of `groups` in turn, for a random time in `hold_ms`.
+    pub fn new(groups: &[Who], hold_ms: Range<u64>) -> Self {
+        Self { whom: groups.to_vec(), hold_ms, next: 0, stopped: Vec::new(), asleep: 0 }
     }
 }
 
@@ -33,26 +38,27 @@ impl Nemesis for Pause {
     }
 
     async fn make(&mut self, testbed: &mut Testbed) -> anyhow::Result<Made> {
-        let who = self.whom[self.next % self.whom.len()];
+        let group = self.whom[self.next % self.whom.len()];
         self.next += 1;
-        let (count, with_leader) = who.of(testbed.masters());
+        let (count, with_leader) = group.of(testbed.masters());
         let victims = testbed.draw(count, with_leader).await;
         if 2 * victims.len() >= testbed.masters() {
             testbed.apart.mark(0..testbed.masters());
         }
 
-        (self.asleep, self.stopped) = (0, victims.clone());
+        self.asleep = 0;
+        self.stopped.clone_from(&victims);
         for number in &victims {
             self.asleep += usize::from(testbed.freeze(*number).await?);
         }
 
         let names = testbed.names(&victims);
-        Ok(Made::new(format!("pause {}: {names:?}", who.word()), names))
+        Ok(Made::new(format!("pause {}: {names:?}", group.word()), names))
     }
 
     async fn observed(&mut self, _testbed: &mut Testbed) -> anyhow::Result<Option<String>> {
-        let all = self.asleep == self.stopped.len();
-        Ok(all.then(|| format!("no thread of {} processes ran", self.asleep)))
+        let all_stopped = self.asleep == self.stopped.len();
+        Ok(all_stopped.then(|| format!("no thread of {} processes ran", self.asleep)))
     }
 
     async fn heal(&mut self, testbed: &mut Testbed) -> anyhow::Result<()> {

@@ -1,5 +1,5 @@
-//! Power loss: the disks of one master, of a majority, of all, or of a minion lose what was not
-//! synced.
+//! Power failures. The disks of one master, of a majority, of all masters or of a minion lose their
+//! unsynced data.
 
 use super::kill::Who;
 use super::{Made, Nemesis};
@@ -13,32 +13,36 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::Duration;
 
-/// How long a process may take to stop.
+/// The maximum time for all threads of a process to stop after SIGSTOP.
 const FREEZE_WITHIN: Duration = Duration::from_secs(5);
 
-/// Power loss, in turn.
+/// A nemesis that cuts the power of different groups of masters, or of a minion, in turn.
 pub struct Power {
+    /// The groups of masters to cycle through. `None` means the minion that has its own disk.
     whom: Vec<Option<Who>>,
+    /// The position of the next group in the cycle.
     next: usize,
+    /// The masters or the minion that lost power and have not been restarted yet.
     lost: Vec<Member>,
 }
 
 impl Power {
-    /// Of one master, of a majority, of all, and of a minion.
+    /// Creates a nemesis that cycles through the leader, a majority, all masters, a follower and a
+    /// minion.
     pub fn every() -> Self {
-        let whom =
+        let groups =
             vec![Some(Who::Leader), Some(Who::Majority), Some(Who::All), Some(Who::Follower), None];
-        Self { whom, next: 0, lost: Vec::new() }
+        Self { whom: groups, next: 0, lost: Vec::new() }
     }
 
-    /// Of the minion that has a disk of its own, over and over.
+    /// Creates a nemesis that always cuts the power of the minion that has its own disk.
     pub fn of_a_minion() -> Self {
         Self { whom: vec![None], next: 0, lost: Vec::new() }
     }
 
-    /// Of these.
-    pub fn of(whom: &[Who]) -> Self {
-        Self { whom: whom.iter().copied().map(Some).collect(), next: 0, lost: Vec::new() }
+    /// Creates a nemesis that cuts the power of each of these groups of masters in turn.
+    pub fn of(groups: &[Who]) -> Self {
+        Self { whom: groups.iter().copied().map(Some).collect(), next: 0, lost: Vec::new() }
     }
 }
 
@@ -61,16 +65,17 @@ impl Nemesis for Power {
     }
 
     async fn make(&mut self, testbed: &mut Testbed) -> anyhow::Result<Made> {
+        // Start at a random group, so that short runs with different seeds differ.
         if self.next == 0 {
             self.next = testbed.pick(0..self.whom.len());
         }
 
-        let who = self.whom[self.next % self.whom.len()];
+        let group = self.whom[self.next % self.whom.len()];
         self.next += 1;
 
-        let victims: Vec<Member> = match who {
-            Some(who) => {
-                let (count, with_leader) = who.of(testbed.masters());
+        let victims: Vec<Member> = match group {
+            Some(group) => {
+                let (count, with_leader) = group.of(testbed.masters());
                 testbed.draw(count, with_leader).await.into_iter().map(Member::Master).collect()
             }
             None => vec![Member::Minion(0)],
@@ -79,7 +84,7 @@ impl Nemesis for Power {
         self.lost = lose(testbed, &victims).await?;
         let names: BTreeSet<String> = victims.iter().map(ToString::to_string).collect();
         Ok(Made::new(
-            format!("power loss of {}: {names:?}", who.map_or("a minion", Who::word)),
+            format!("power loss of {}: {names:?}", group.map_or("a minion", Who::word)),
             names,
         ))
     }
@@ -98,8 +103,11 @@ impl Nemesis for Power {
     }
 }
 
-/// The power of these fails, all at one moment. Gives those whose disks took no writes afterwards
-/// and were mounted anew; they do not run.
+/// Simulates a simultaneous power failure of all `victims`: stops their processes, discards their
+/// unsynced data and remounts their disks. Returns the victims, which are left stopped.
+///
+/// Fails if the testbed has no disks, a process does not stop, a disk still accepts writes after
+/// the failure, or a disk cannot be remounted.
 pub async fn lose(testbed: &mut Testbed, victims: &[Member]) -> anyhow::Result<Vec<Member>> {
     let masters = victims.iter().filter(|member| matches!(member, Member::Master(_))).count();
     if 2 * masters >= testbed.masters() {
@@ -108,8 +116,8 @@ pub async fn lose(testbed: &mut Testbed, victims: &[Member]) -> anyhow::Result<V
 
     testbed.harm();
 
-    // A machine without power says nothing more. A process that outlives its file system by a
-    // moment could.
+    // Pause the processes first. A machine without power sends nothing more, but a process that
+    // outlived its file system by a moment could.
     for member in victims {
         if let Some(process) = testbed.process(*member).as_ref() {
             ensure!(
@@ -119,16 +127,18 @@ pub async fn lose(testbed: &mut Testbed, victims: &[Member]) -> anyhow::Result<V
         }
     }
 
-    let mut lost = Vec::new();
+    // Cut the power of each disk.
+    let mut powered_off = Vec::new();
     for member in victims {
         testbed.disks.as_ref().context("no disks of their own")?.cut(*member)?;
         let data = testbed.dir.join(member.to_string()).join("data");
-        // A file system that still takes a write has its power.
+        // Confirm the power failure: a test write must fail.
         if std::fs::write(data.join("power.tmp~"), "on").is_err() {
-            lost.push(*member);
+            powered_off.push(*member);
         }
     }
 
+    // A disk can be remounted only after all processes that use it have exited.
     for member in victims {
         if let Some(process) = testbed.process(*member).take() {
             process.kill();
@@ -139,11 +149,11 @@ pub async fn lose(testbed: &mut Testbed, victims: &[Member]) -> anyhow::Result<V
         testbed.disks.as_ref().context("no disks of their own")?.mount_again(*member)?;
     }
 
-    testbed.power_cycles += cast::saturating::<u32>(lost.len());
+    testbed.power_cycles += cast::saturating::<u32>(powered_off.len());
     ensure!(
-        lost.len() == victims.len(),
+        powered_off.len() == victims.len(),
         "the disks of {} of {victims:?} went on taking writes",
-        victims.len() - lost.len()
+        victims.len() - powered_off.len()
     );
-    Ok(lost)
+    Ok(powered_off)
 }

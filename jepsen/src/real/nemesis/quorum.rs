@@ -1,9 +1,9 @@
-//! Quorum loss with recovery: the disks of a majority are gone for good, a survivor carries on
-//! alone, and the other masters join anew.
+//! Permanent quorum loss and recovery. The disks of all masters but one are wiped, the survivor
+//! recovers the cluster alone, and the other masters join it as new members.
 //!
-//! What only the lost disks held is lost with them, and `recover plan` says so. Before the disks
-//! go, clients therefore pause until the survivor holds everything: then every acknowledged write
-//! must survive.
+//! Entries that only the wiped disks held are lost, as `recover plan` warns. Clients therefore
+//! pause before the wipe until the survivor has every entry. With that precaution, every
+//! acknowledged write must survive.
 
 use super::member::{empty, join_anew};
 use super::{Made, Nemesis};
@@ -15,13 +15,16 @@ use saltern_wire::Value;
 use std::ops::Range;
 use std::time::Duration;
 
-/// How long clients may take to finish what they are at, and the survivor to have everything.
+/// The maximum time for clients to finish their current operations, and for the survivor to catch
+/// up.
 const REST_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// A lost quorum.
+/// A nemesis that wipes all masters but one and recovers the cluster from that survivor.
 #[derive(Default)]
 pub struct Quorum {
+    /// The index of the master that keeps its data.
     survivor: Option<usize>,
+    /// The evidence that the survivor recovered the cluster, if it did.
     seen: Option<String>,
 }
 
@@ -39,20 +42,24 @@ impl Nemesis for Quorum {
         let survivor = testbed.follower().await;
         self.survivor = Some(survivor);
         testbed.apart.mark(0..testbed.masters());
-        let rest = testbed.site.rest_all(REST_TIMEOUT).await;
-        ensure!(rest.is_some(), "clients do not come to rest");
 
+        // Pause the clients, and let the survivor catch up so that no acknowledged write is lost.
+        let clients_paused = testbed.site.rest_all(REST_TIMEOUT).await;
+        ensure!(clients_paused.is_some(), "clients do not come to rest");
         holds_everything(testbed, survivor).await?;
-        let lost: Vec<usize> =
+
+        // Kill all masters, and wipe all but the survivor.
+        let wiped: Vec<usize> =
             (0..testbed.masters()).filter(|number| *number != survivor).collect();
         for number in 0..testbed.masters() {
             testbed.kill(number);
         }
 
-        for number in &lost {
+        for number in &wiped {
             empty(&testbed.cluster.fleet.masters[*number].data())?;
         }
 
+        // Recover as an operator would. `recover apply` needs the cluster id that the plan reports.
         let planned = testbed.command(survivor, &["recover", "plan"])?;
         ensure!(planned.status.success(), "{}", said(&planned));
         let plan = String::from_utf8_lossy(&planned.stdout).into_owned();
@@ -63,24 +70,25 @@ impl Nemesis for Quorum {
         let report: Value = serde_json::from_str(report)?;
         let cluster = report["cluster"].as_str().context("it names the cluster")?.to_owned();
         let root_key = testbed.cluster.fleet.root_key();
-        let words = ["recover", "apply", "--confirm", &cluster]
-            .into_iter()
-            .chain(root_key.iter().map(String::as_str));
-        let applied = testbed.command(survivor, &words.collect::<Vec<_>>())?;
+        let mut args = vec!["recover", "apply", "--confirm", cluster.as_str()];
+        args.extend(root_key.iter().map(String::as_str));
+        let applied = testbed.command(survivor, &args)?;
         ensure!(applied.status.success(), "{}", said(&applied));
 
+        // The survivor must now serve alone, in a later generation. Then the clients may resume.
         testbed.start(survivor)?;
         let status = testbed.cluster.wait_for_serving(survivor, UP_TIMEOUT).await?;
         let generation = status.master_list.0;
         self.seen = (generation > 1)
             .then(|| format!("{} serves alone in generation {generation}", testbed.name(survivor)));
-        drop(rest);
-        let words = format!(
+        drop(clients_paused);
+
+        let description = format!(
             "quorum lost: {} disks are gone, {} recovers",
-            lost.len(),
+            wiped.len(),
             testbed.name(survivor)
         );
-        Ok(Made::new(words, testbed.names(&(0..testbed.masters()).collect::<Vec<_>>())))
+        Ok(Made::new(description, testbed.names(&(0..testbed.masters()).collect::<Vec<_>>())))
     }
 
     async fn observed(&mut self, _testbed: &mut Testbed) -> anyhow::Result<Option<String>> {
@@ -99,27 +107,30 @@ impl Nemesis for Quorum {
     }
 }
 
-/// Waits until one master has applied what all of them have.
+/// Waits until `survivor` has applied every log entry that a consistent read on any master
+/// reflects.
+///
+/// Fails if that takes longer than [`QUIESCE_TIMEOUT`].
 async fn holds_everything(testbed: &Testbed, survivor: usize) -> anyhow::Result<()> {
-    let end = testbed.site.now() + REST_TIMEOUT;
+    let deadline = testbed.site.now() + REST_TIMEOUT;
     loop {
         let mut newest = 0;
         for number in testbed.running() {
             let mut client = testbed.cluster.client(number);
-            let answer = client.get::<Value>("/v1/config", "consistent=true").await;
-            newest = answer.map_or(newest, |answer| answer.revision.0.max(newest));
+            let response = client.get::<Value>("/v1/config", "consistent=true").await;
+            newest = response.map_or(newest, |response| response.revision.0.max(newest));
         }
 
         let mut client = testbed.cluster.client(survivor);
-        let held =
-            client.get::<Value>("/v1/config", "").await.map_or(0, |answer| answer.revision.0);
-        if newest > 0 && held >= newest {
+        let applied =
+            client.get::<Value>("/v1/config", "").await.map_or(0, |response| response.revision.0);
+        if newest > 0 && applied >= newest {
             return Ok(());
         }
 
         ensure!(
-            testbed.site.now() < end,
-            "{} holds {held} of {newest} entries",
+            testbed.site.now() < deadline,
+            "{} holds {applied} of {newest} entries",
             testbed.name(survivor)
         );
         tokio::time::sleep(Duration::from_millis(50)).await;

@@ -1,5 +1,5 @@
-//! A rolling restart: one master after the other is drained, asked to end, started, and takes
-//! minions again.
+//! Rolling restarts. One master after another is drained, stopped with SIGTERM, restarted, and
+//! undrained so that it accepts minions again.
 
 use super::{Made, Nemesis};
 use crate::real::testbed::{CHANGE_TIMEOUT, Testbed, UP_TIMEOUT};
@@ -9,14 +9,15 @@ use saltern_wire::api::member::{MemberAnswer, MemberChange, MemberRequest};
 use std::ops::Range;
 use std::time::Duration;
 
-/// Pause between two looks at a change.
+/// The pause between two requests while a membership change is incomplete.
 const LOOK: Duration = Duration::from_millis(100);
 
-/// Rolling restarts.
+/// A nemesis that drains and gracefully restarts each master in turn.
 #[derive(Default)]
 pub struct Roll {
+    /// The number of faults so far, which selects the next master.
     next: usize,
-    /// Who was drained, and how its process ended.
+    /// The index of the drained master, and its exit code if it exited normally.
     ended: Option<(usize, Option<i32>)>,
 }
 
@@ -37,9 +38,9 @@ impl Nemesis for Roll {
         change(testbed, MemberChange::Drain, number).await?;
         let process = testbed.cluster.fleet.masters[number].process.as_mut().context("it runs")?;
         process.terminate();
-        let ending = process.wait(UP_TIMEOUT).await;
+        let exit = process.wait(UP_TIMEOUT).await;
         testbed.cluster.fleet.masters[number].process = None;
-        self.ended = Some((number, ending.and_then(|ending| ending.status.code())));
+        self.ended = Some((number, exit.and_then(|exit| exit.status.code())));
         let names = testbed.names(&[number]);
         Ok(Made::new(format!("drained and restarted: {}", testbed.name(number)), names))
     }
@@ -59,24 +60,27 @@ impl Nemesis for Roll {
     }
 }
 
-/// Asks for a change of one master, again and again until the group has followed.
+/// Requests a membership change for master `number`, and repeats the request until the cluster
+/// reports it as complete.
+///
+/// Fails if the change is not complete after twice [`UP_TIMEOUT`].
 pub async fn change(testbed: &Testbed, change: MemberChange, number: usize) -> anyhow::Result<()> {
     let name = testbed.name(number);
     let request = MemberRequest { change, master: name.clone(), master_list: None, dry_run: false };
-    let end = testbed.site.now() + 2 * UP_TIMEOUT;
-    let mut last = String::from("nothing");
-    while testbed.site.now() < end {
-        // The master that is to go is not asked.
+    let deadline = testbed.site.now() + 2 * UP_TIMEOUT;
+    let mut last_result = String::from("nothing");
+    while testbed.site.now() < deadline {
+        // Do not send the request to the affected master, which may be about to leave.
         let mut client = testbed.client_without(&[number]);
-        let asked = client.post::<_, MemberAnswer>("/v1/cluster/members", &request);
-        match tokio::time::timeout(CHANGE_TIMEOUT, asked).await {
-            Ok(Ok(answer)) if answer.value.complete => return Ok(()),
-            Ok(Ok(answer)) => last = format!("{:?}", answer.value.waits_for),
-            Ok(Err(error)) => last = error.to_string(),
-            Err(_) => last = "no answer".into(),
+        let pending = client.post::<_, MemberAnswer>("/v1/cluster/members", &request);
+        match tokio::time::timeout(CHANGE_TIMEOUT, pending).await {
+            Ok(Ok(response)) if response.value.complete => return Ok(()),
+            Ok(Ok(response)) => last_result = format!("{:?}", response.value.waits_for),
+            Ok(Err(error)) => last_result = error.to_string(),
+            Err(_) => last_result = "no answer".into(),
         }
         tokio::time::sleep(LOOK).await;
     }
 
-    anyhow::bail!("{change} {name} takes too long; last seen: {last}")
+    anyhow::bail!("{change} {name} takes too long; last seen: {last_result}")
 }

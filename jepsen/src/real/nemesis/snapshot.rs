@@ -1,5 +1,5 @@
-//! Snapshots under load: a master is away until the others have purged what it lacks, so that only
-//! a snapshot brings it back.
+//! Snapshot transfer under load. A master stays offline until the others have purged the log
+//! entries that it lacks, so that it can catch up only by installing a snapshot.
 
 use super::{Made, Nemesis};
 use crate::real::testbed::{Testbed, UP_TIMEOUT};
@@ -7,22 +7,26 @@ use async_trait::async_trait;
 use std::ops::Range;
 use std::time::Duration;
 
-/// How long the others may take to write and purge what a snapshot replaces.
+/// The maximum time for the other masters to append and purge enough entries to make a snapshot
+/// necessary.
 const BEHIND_TIMEOUT: Duration = Duration::from_secs(25);
 
-/// What the log of a master says that took one in.
+/// The log message of a master that has installed a snapshot.
 const INSTALLED: &str = "installed a snapshot";
 
-/// A master that needs a snapshot.
+/// A nemesis that keeps a follower offline until it needs a snapshot to catch up.
 pub struct Behind {
-    /// Entries that it has to miss.
+    /// The number of log entries that the follower must miss.
     entries: u64,
+    /// The index of the follower while it is offline.
     away: Option<usize>,
+    /// The index of the follower after its restart.
     back: Option<usize>,
 }
 
 impl Behind {
-    /// Away for so many entries.
+    /// Creates a nemesis that keeps a follower offline while the others append `entries` log
+    /// entries.
     pub fn new(entries: u64) -> Self {
         Self { entries, away: None, back: None }
     }
@@ -42,17 +46,22 @@ impl Nemesis for Behind {
         let number = testbed.follower().await;
         testbed.kill(number);
         self.away = Some(number);
-        let from = last_log(testbed).await;
-        let end = testbed.site.now() + BEHIND_TIMEOUT;
-        while testbed.site.now() < end && last_log(testbed).await < from + self.entries {
+
+        // Wait until the others have appended enough entries to purge those that the follower
+        // lacks.
+        let start_index = last_log(testbed).await;
+        let deadline = testbed.site.now() + BEHIND_TIMEOUT;
+        while testbed.site.now() < deadline && last_log(testbed).await < start_index + self.entries
+        {
             tokio::time::sleep(Duration::from_millis(60)).await;
         }
 
-        // It comes back while the load goes on, and the one who leads may change in the middle.
+        // Restart the follower under load. The leader may change during the snapshot transfer.
         testbed.start(number)?;
-        (self.away, self.back) = (None, Some(number));
+        self.away = None;
+        self.back = Some(number);
 
-        // A master that does not come up is reported by `Testbed::make_whole`.
+        // A master that does not come up is reported by `Testbed::recover_all`.
         let _ = testbed.cluster.wait_for_serving(number, UP_TIMEOUT).await;
 
         Ok(Made::new(
@@ -81,7 +90,8 @@ impl Nemesis for Behind {
     }
 }
 
-/// The newest entry that any master is known to have.
+/// Returns the highest log index that any running master reports for any member, or 0 if there is
+/// none.
 async fn last_log(testbed: &Testbed) -> u64 {
     let mut newest = 0;
     for number in testbed.running() {

@@ -1,5 +1,5 @@
-//! Storms: all minions of the swarm at once, cut off or started anew, so that every master is
-//! stormed.
+//! Reconnect storms. The simulated minions of the swarm are cut off or restarted all at once, so
+//! that every master gets a flood of new sessions.
 
 use super::{Made, Nemesis};
 use crate::real::inside::Absent;
@@ -9,13 +9,15 @@ use async_trait::async_trait;
 use saltern_wire::testing::swarm::Figures;
 use std::ops::Range;
 
-/// What minions are told, in turn.
+/// The commands that the nemesis sends to the swarm, in turn.
 const ORDERS: [&str; 3] = ["cut all", "restart 50%", "restart all"];
 
-/// Storms.
+/// A nemesis that makes many simulated minions reconnect at the same time.
 #[derive(Default)]
 pub struct Storm {
+    /// The number of faults so far, which selects the next command.
     next: usize,
+    /// The swarm's counters just before the current fault.
     before: Figures,
 }
 
@@ -38,13 +40,13 @@ impl Nemesis for Storm {
     }
 
     async fn make(&mut self, testbed: &mut Testbed) -> anyhow::Result<Made> {
-        let order = ORDERS[self.next % ORDERS.len()];
+        let command = ORDERS[self.next % ORDERS.len()];
         self.next += 1;
         testbed.harm();
         let swarm = testbed.swarm.as_mut().context("there is a swarm")?;
         self.before = swarm.figures().await?;
-        let done = swarm.order(order).await?;
-        Ok(Made::new(format!("storm: {order}, {} minions", done.minions), Default::default()))
+        let result = swarm.order(command).await?;
+        Ok(Made::new(format!("storm: {command}, {} minions", result.minions), Default::default()))
     }
 
     async fn observed(&mut self, testbed: &mut Testbed) -> anyhow::Result<Option<String>> {

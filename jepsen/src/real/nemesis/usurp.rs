@@ -1,15 +1,20 @@
-//! A master whose log was damaged must not vote as if it had never held what it acknowledged.
+//! Tests that a master with a damaged log does not vote as if it had never held the entries that it
+//! acknowledged.
+//!
+//! The masters are split into three groups: the leader's group (the largest possible minority), one
+//! master that will be damaged, and the lagging rest.
 //!
 //! ```text
-//!   1  those that lag │ the damaged one, the leader's half     writes are acknowledged without those that lag
-//!   2  the damaged one and the leader's half die; a bit flips in the damaged one's log
-//!   3  those that lag ─ the damaged one                        a majority, in which no master holds what was acknowledged
-//!   4  the leader's half comes back
+//!   1  The lagging masters are cut off, so writes are acknowledged without them.
+//!   2  The leader's group and the damaged master are killed. A bit flips in the latter's log.
+//!   3  The damaged master restarts and can reach the lagging masters. Together they are a
+//!      majority in which no master holds the acknowledged writes.
+//!   4  The leader's group restarts.
 //! ```
 //!
-//! In step 3 the damaged one has to refuse, so that no master leads. One that takes the end of what
-//! it can read for the end of its log elects a leader that writes other entries over the
-//! acknowledged ones.
+//! In step 3 the damaged master must refuse to run, so that no leader is elected. If it treated the
+//! last readable entry as the end of its log, it would help elect a leader that overwrites the
+//! acknowledged entries.
 
 use super::corrupt::{Checked, Harm, check, rejoin};
 use super::partition::apply;
@@ -20,18 +25,23 @@ use async_trait::async_trait;
 use std::ops::Range;
 use std::time::Duration;
 
-/// How long is written without those that lag.
+/// The time during which writes are acknowledged without the lagging masters.
 const LAG: Duration = Duration::from_millis(1_500);
 
-/// How long one that serves again may have to itself before others are started: nothing waits for
-/// it.
+/// The pause after the killed masters are restarted, before the damaged master is rejoined. The
+/// nemesis does not wait for them to serve.
 const STEP: Duration = Duration::from_millis(500);
 
-/// One fault after the other, each in another place of the log.
+/// A nemesis that corrupts the log of a master, kills the other holders of its newest entries, and
+/// lets it form a majority with lagging masters. Each fault damages a different place in the log.
 #[derive(Default)]
 pub struct Usurp {
+    /// The network's count of dropped packets before the fault.
     dropped_before: u64,
+    /// The index of the damaged master, a description of the damage, and the result of
+    /// `saltern-master check`.
     damaged: Option<(usize, String, Checked)>,
+    /// The indexes of the killed masters of the leader's group.
     dead: Vec<usize>,
 }
 
@@ -48,17 +58,22 @@ impl Nemesis for Usurp {
     async fn make(&mut self, testbed: &mut Testbed) -> anyhow::Result<Made> {
         testbed.leader_soon().await?;
 
-        // The leader first: it is among those that die.
+        // Split the masters into three groups. The leader comes first, so it is among those that
+        // die.
         let all = testbed.draw(testbed.masters(), true).await;
         let half = (all.len() - 1) / 2;
         let (dying, rest) = all.split_at(half);
         let damaged = rest[0];
         let lagging = &rest[1..];
+
+        // Cut off the lagging masters, so that writes are acknowledged without them.
         let others: Vec<usize> =
             dying.iter().copied().chain([damaged]).chain(testbed.net.others()).collect();
         self.dropped_before = testbed.net.dropped()?;
         apply(testbed, &Grudge::apart(lagging, &others))?;
         tokio::time::sleep(LAG).await;
+
+        // Kill every master that holds these writes, and damage the log of one.
         testbed.apart.mark(0..testbed.masters());
         for number in dying.iter().chain([&damaged]) {
             testbed.kill(*number);
@@ -66,24 +81,26 @@ impl Nemesis for Usurp {
 
         self.dead = dying.to_vec();
         let data = testbed.cluster.fleet.masters[damaged].data();
-        let done = Harm::LogBit
+        let damage = Harm::LogBit
             .apply(&data, &mut testbed.rng)?
             .unwrap_or_else(|| "nothing to damage".into());
-        self.damaged = Some((damaged, done.clone(), check(testbed, damaged)?));
+        self.damaged = Some((damaged, damage.clone(), check(testbed, damaged)?));
+
+        // Let the damaged master form a majority with the lagging ones. It must refuse to run.
         testbed.net.heal()?;
         testbed.start(damaged)?;
-        let words =
-            format!("usurp: {}: {done}; {:?} lag", testbed.name(damaged), testbed.names(lagging));
+        let description =
+            format!("usurp: {}: {damage}; {:?} lag", testbed.name(damaged), testbed.names(lagging));
         let names = testbed.names(&all[..=half]);
-        Ok(Made::new(words, names))
+        Ok(Made::new(description, names))
     }
 
     async fn observed(&mut self, testbed: &mut Testbed) -> anyhow::Result<Option<String>> {
         let dropped = testbed.net.dropped()?.saturating_sub(self.dropped_before);
         let Some((_, _, Checked { found, said, .. })) = &self.damaged else { return Ok(None) };
-        // A program with a bug planted in it may find nothing: the damage was done all the same.
-        let seen = dropped > 0 && (*found || testbed.wanted.planted.is_some());
-        Ok(seen.then(|| format!("{dropped} packets dropped; check: {}", said.trim())))
+        // With a planted bug, `check` may miss the damage. The fault still counts.
+        let happened = dropped > 0 && (*found || testbed.wanted.planted.is_some());
+        Ok(happened.then(|| format!("{dropped} packets dropped; check: {}", said.trim())))
     }
 
     async fn heal(&mut self, testbed: &mut Testbed) -> anyhow::Result<()> {
@@ -94,10 +111,11 @@ impl Nemesis for Usurp {
 
         tokio::time::sleep(STEP).await;
         match self.damaged.take() {
-            Some((number, done, checked)) if checked.found => {
-                rejoin(testbed, number, &checked, &done).await
+            Some((number, damage, report)) if report.found => {
+                rejoin(testbed, number, &report, &damage).await
             }
-            // It serves what it could read, and the checkers look at what.
+            // `check` found nothing, so the master keeps serving, and the checkers verify its
+            // responses.
             Some(_) | None => Ok(()),
         }
     }

@@ -1,13 +1,14 @@
-//! List-append over a command that changes several objects: a job for several minions takes its
-//! place among the jobs of each of them, in one entry of the log. A list is what one minion was
-//! ever asked to do in a round, in the order of the log, which is the order of the truth's time at
-//! which each job was opened; a read of the list of jobs shows all lists at one revision.
+//! Jepsen's list-append workload, over a command that changes several objects at once.
 //!
-//! (The other command that changes several objects, accepting many keys at a time, changes
-//! registers and not lists: it is part of how the swarm comes up.)
+//! Each minion's jobs form a list. A job for several minions is one log entry that appends an
+//! element to each of their lists. A list is in log order, which is also the order of the logical
+//! times at which the jobs were opened. One read of the job list shows all lists at one revision.
 //!
-//! Rounds keep lists short: of [`ELEMENTS_MAX`] elements. A read that does not reach back to the
-//! beginning of its round is incomplete, and is recorded as refused.
+//! Accepting many keys at once is the other command that changes several objects. It changes
+//! registers rather than lists, and the start-up of the swarm exercises it.
+//!
+//! The run is divided into rounds of [`ELEMENTS_MAX`] elements, which keeps the lists short. A read
+//! that does not reach back to the start of its round is incomplete and is recorded as refused.
 
 use super::{Load, jobs, stream};
 use crate::real::site::{Outcome, Site, Written};
@@ -21,40 +22,45 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tokio::task::JoinSet;
 
-/// Clients that append.
+/// The number of clients that append.
 const APPENDERS: u64 = 3;
 
-/// Clients that read.
+/// The number of clients that read the lists.
 const READERS: u64 = 2;
 
-/// Elements of one round: with as many lists as there are, a read fits on a screen.
+/// The number of elements in one round. Spread over [`LISTS`] lists, one read then fits on a
+/// screen.
 const ELEMENTS_MAX: u64 = 60;
 
-/// Lists.
+/// The number of lists. Each is the job list of one swarm minion.
 const LISTS: usize = 6;
 
-/// Jobs of one read. It must hold all jobs of a round, with those of the other clients, and of the
-/// time before.
+/// The number of jobs that one read requests. A page must hold all jobs of a round, including those
+/// of other workloads, and some from before the round.
 const PAGE: usize = 600;
 
-/// How much older than its round the oldest job of a read must be: masters mint jids by the truth's
-/// time that each has, which may be as far apart as a fault lasts.
+/// The time by which the oldest job of a read must precede its round, in microseconds. Each master
+/// creates jids from its own view of the logical time, and these views can differ by the duration
+/// of a fault.
 const MARGIN_MICROS: u64 = 20_000_000;
 
-/// The function that appends: it changes nothing on a minion.
+/// The Salt function that the appending jobs run. It has no effect on a minion.
 const FUNCTION: &str = "test.echo";
 
-/// Where the clients are.
+/// The current round of appends. Each round starts with empty lists.
 #[derive(Debug, Default)]
 struct Round {
+    /// The number of the round, from 1.
     number: u64,
+    /// The number of elements handed out in this round.
     elements: u64,
-    /// The truth's time before the round began.
+    /// The cluster's logical time just before the round began. `None` until the first round.
     since: Option<LogicalTime>,
 }
 
 type Shared = Arc<Mutex<Round>>;
 
+/// Spawns the appending and reading clients into `clients`.
 pub(super) fn start(load: &Load, clients: &mut JoinSet<()>) {
     let round = Shared::default();
     for number in 0..APPENDERS {
@@ -65,8 +71,10 @@ pub(super) fn start(load: &Load, clients: &mut JoinSet<()>) {
     }
 }
 
-/// The next element: its round and number. A new round begins when the last one is full and the
-/// truth's time is known.
+/// Returns the round and the number of the next element to append. Starts a new round if the
+/// current one is full.
+///
+/// Returns `None` if a new round is needed but no master reports the cluster's logical time.
 async fn next(site: &Site, round: &Shared) -> Option<(u64, u64)> {
     let full = {
         let round = round.lock();
@@ -76,7 +84,8 @@ async fn next(site: &Site, round: &Shared) -> Option<(u64, u64)> {
     if full {
         let mut client = site.client_of(0);
 
-        // Whichever master answers, everything of the round is opened later than this.
+        // Get the logical time from any master that responds. The read is consistent, so every job
+        // of the new round is opened later.
         let mut now = site.read(client.get::<JobPage>("/v1/jobs?limit=1", "consistent=true")).await;
         for number in 1..site.masters() {
             if now.is_none() {
@@ -88,7 +97,7 @@ async fn next(site: &Site, round: &Shared) -> Option<(u64, u64)> {
         let now = now?.as_of;
         let mut round = round.lock();
 
-        // Another client may have begun it meanwhile.
+        // Another client may have started the new round in the meantime.
         if round.since.is_none() || round.elements >= ELEMENTS_MAX {
             *round = Round { number: round.number + 1, elements: 0, since: Some(now) };
         }
@@ -99,67 +108,74 @@ async fn next(site: &Site, round: &Shared) -> Option<(u64, u64)> {
     Some((round.number, round.elements))
 }
 
+/// Runs one appending client until the run stops. Each operation submits one job to between two and
+/// four of the minions that serve as lists.
 async fn append(load: Load, number: u64, round: Shared) {
     let site = &load.site;
     let mut rng = site.rng(stream::APPEND + number);
     let process = format!("append-{}", number + 1);
-    let all: Vec<&String> = load.swarm.iter().take(LISTS).collect();
-    while !site.stop.is_cancelled() && all.len() > 1 {
-        let turn = site.turn().await;
+    let all_lists: Vec<&String> = load.swarm.iter().take(LISTS).collect();
+    while !site.stop.is_cancelled() && all_lists.len() > 1 {
+        let permit = site.turn().await;
         if let Some((round, element)) = next(site, &round).await {
-            let wanted = rng.random_range(2..=all.len().min(4));
+            let list_count = rng.random_range(2..=all_lists.len().min(4));
             let lists: BTreeSet<String> =
-                all.sample(&mut rng, wanted).map(|list| (*list).clone()).collect();
+                all_lists.sample(&mut rng, list_count).map(|list| (*list).clone()).collect();
             let job = jobs::of(FUNCTION, token(round, element), &lists);
-            let begun = site.now();
+            let started_at = site.now();
 
             let (outcome, jid) = match site.write::<_, Submitted>(&mut rng, "/v1/jobs", &job).await
             {
-                Written::Done(answer) => {
-                    (Outcome::Done(answer.revision.0), Some(answer.value.jid.to_string()))
+                Written::Done(response) => {
+                    (Outcome::Done(response.revision.0), Some(response.value.jid.to_string()))
                 }
                 Written::Refused | Written::Denied => (Outcome::Refused, None),
                 Written::Unknown => (Outcome::Unknown, None),
             };
-            site.record(&process, Op::Append { round, element, lists, jid }, outcome, begun);
+            site.record(&process, Op::Append { round, element, lists, jid }, outcome, started_at);
         }
 
-        drop(turn);
+        drop(permit);
         site.rest(&mut rng, 60..250).await;
     }
 }
 
+/// Runs one reading client until the run stops. Each operation reads the lists of the current round
+/// from a random master.
 async fn read(load: Load, number: u64, round: Shared) {
     let site = &load.site;
     let mut rng = site.rng(stream::APPEND + APPENDERS + number);
     let process = format!("lists-{}", number + 1);
     while !site.stop.is_cancelled() {
-        let turn = site.turn().await;
+        let permit = site.turn().await;
         let (round, since) = {
             let round = round.lock();
             (round.number, round.since)
         };
 
         if let Some(since) = since {
-            let begun = site.now();
+            let started_at = site.now();
             let mut client = site.client_of(rng.random_range(0..site.masters()));
             let path = format!("/v1/jobs?limit={PAGE}");
-            let answer = site.read(client.get::<JobPage>(&path, "consistent=true")).await;
-            let whole = answer.filter(|answer| reaches(&answer.value, since));
-            let outcome =
-                whole.as_ref().map_or(Outcome::Refused, |answer| Outcome::Done(answer.revision.0));
-            let lists = whole
-                .map(|answer| of(&answer.value.jobs).remove(&round).unwrap_or_default())
+            let response = site.read(client.get::<JobPage>(&path, "consistent=true")).await;
+
+            // A page that does not cover the whole round counts as a refused read.
+            let complete = response.filter(|response| reaches(&response.value, since));
+            let outcome = complete
+                .as_ref()
+                .map_or(Outcome::Refused, |response| Outcome::Done(response.revision.0));
+            let lists = complete
+                .map(|response| of(&response.value.jobs).remove(&round).unwrap_or_default())
                 .unwrap_or_default();
-            site.record(&process, Op::ReadLists { round, lists }, outcome, begun);
+            site.record(&process, Op::ReadLists { round, lists }, outcome, started_at);
         }
 
-        drop(turn);
+        drop(permit);
         site.rest(&mut rng, 150..400).await;
     }
 }
 
-/// Whether a page shows everything that was opened since then.
+/// Returns whether `page` is certain to contain every job opened at or after `since`.
 fn reaches(page: &JobPage, since: LogicalTime) -> bool {
     let oldest = page.jobs.last().map(|job| job.opened);
     page.next.is_none()
@@ -168,29 +184,32 @@ fn reaches(page: &JobPage, since: LogicalTime) -> bool {
         })
 }
 
+/// Returns the job argument that identifies an element of a round.
 fn token(round: u64, element: u64) -> String {
     format!("append {round} {element}")
 }
 
-/// The round and element of a job, if it is one of these.
+/// Returns the round and element number in a job's argument, or `None` if the job is not from this
+/// workload.
 fn element_of(job: &JobSummary) -> Option<(u64, u64)> {
     let rest = job.arguments.first()?.as_str()?.strip_prefix("append ")?;
     let (round, element) = rest.split_once(' ')?;
     Some((round.parse().ok()?, element.parse().ok()?))
 }
 
-/// The lists of every round among some jobs, elements in the order of the log.
+/// Reconstructs the append workload's lists from `jobs`. Returns a map from round to minion id to
+/// that minion's elements, in log order. Jobs of other workloads are ignored.
 pub fn of(jobs: &[JobSummary]) -> BTreeMap<u64, BTreeMap<String, Vec<u64>>> {
-    let mut found: Vec<(LogicalTime, u64, u64, &str)> = Vec::new();
+    let mut appends: Vec<(LogicalTime, u64, u64, &str)> = Vec::new();
     for job in jobs {
         if let Some((round, element)) = element_of(job) {
-            found.push((job.opened, round, element, &job.target.expression));
+            appends.push((job.opened, round, element, &job.target.expression));
         }
     }
 
-    found.sort_unstable();
+    appends.sort_unstable();
     let mut rounds: BTreeMap<u64, BTreeMap<String, Vec<u64>>> = BTreeMap::new();
-    for (_, round, element, lists) in found {
+    for (_, round, element, lists) in appends {
         for list in lists.split(',') {
             rounds.entry(round).or_default().entry(list.to_owned()).or_default().push(element);
         }

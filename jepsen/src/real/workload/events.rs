@@ -1,5 +1,5 @@
-//! Streams of events: one listener a master, which writes down what each stream told of new jobs,
-//! from its beginning to its end.
+//! The event stream workload. One listener per master records the new jobs that each stream
+//! announced, from the moment it was opened until it ended.
 
 use super::Load;
 use crate::real::site::Outcome;
@@ -7,15 +7,17 @@ use saltern_history::Op;
 use saltern_wire::event::Event;
 use std::time::Duration;
 
-/// Pause before a stream is opened again.
+/// The pause before a failed attempt to open a stream is repeated.
 const AGAIN: Duration = Duration::from_millis(100);
 
-/// How long a stream may take to begin.
+/// The timeout for opening a stream.
 const BEGIN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Jobs of one line of the history; a stream that tells of more goes on in the next line.
+/// The maximum number of jobs in one history record. A longer stream continues in the next record.
 const JOBS_MAX: usize = 2_000;
 
+/// Listens to the event stream of master `number` until the run stops, and records the announced
+/// jobs in the history. Reopens the stream whenever it ends.
 pub(super) async fn run(load: Load, number: usize) {
     let site = &load.site;
     let process = format!("events-{}", number + 1);
@@ -30,20 +32,22 @@ pub(super) async fn run(load: Load, number: usize) {
             }
         };
 
-        let mut begun = site.now();
+        // Collect the revision and jid of every new job until the stream ends.
+        let mut started_at = site.now();
         let mut jobs = Vec::new();
         let mut lagged = false;
         loop {
-            let told = tokio::select! {
+            let message = tokio::select! {
                 () = site.stop.cancelled() => break,
-                told = events.next() => told,
+                message = events.next() => message,
             };
-            let Ok(told) = told else { break };
-            let Ok(event) = serde_json::from_str::<Event>(&told.data) else {
-                tracing::error!(data = told.data, "this is no event");
+            let Ok(message) = message else { break };
+            let Ok(event) = serde_json::from_str::<Event>(&message.data) else {
+                tracing::error!(data = message.data, "this is no event");
                 break;
             };
 
+            // A stream that reports a lag or a gap is allowed to miss jobs.
             lagged |= matches!(event.tag.as_str(), "salt/lag" | "salt/gap");
             if let Some(jid) =
                 event.tag.strip_prefix("salt/job/").and_then(|rest| rest.strip_suffix("/new"))
@@ -57,12 +61,12 @@ pub(super) async fn run(load: Load, number: usize) {
                     lagged,
                     jobs: std::mem::take(&mut jobs),
                 };
-                site.record(&process, op, Outcome::Done(0), begun);
-                begun = site.now();
+                site.record(&process, op, Outcome::Done(0), started_at);
+                started_at = site.now();
             }
         }
 
         let op = Op::Stream { master: load.ports[number].master.clone(), lagged, jobs };
-        site.record(&process, op, Outcome::Done(0), begun);
+        site.record(&process, op, Outcome::Done(0), started_at);
     }
 }

@@ -1,5 +1,5 @@
-//! Who leads and where minions work, over time: what gaps are measured by, and what the page of a
-//! run draws.
+//! Records over time which master is the leader and to which master each swarm minion is attached.
+//! Failover gaps are measured from these records, and the run's report plots them.
 
 use super::Load;
 use crate::real::testbed::leader_of;
@@ -10,16 +10,19 @@ use saltern_wire::io::Clock;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Pause between two looks at who leads: a fraction of the shortest election.
+/// The interval at which the leader and the swarm are polled. It is a fraction of the shortest
+/// election.
 const LOOK: Duration = Duration::from_millis(100);
 
-/// Watches who leads, until the end.
+/// Records every change of leader in the history, until the run stops.
 pub(super) async fn watch(load: Load) {
     let site = &load.site;
     let mut last: Option<(String, u64)> = None;
     while !site.stop.is_cancelled() {
         if let Some((master, term)) = leader_of(site).await
-            && last.as_ref().is_none_or(|(before, newest)| *before != master && term > *newest)
+            && last
+                .as_ref()
+                .is_none_or(|(last_leader, last_term)| *last_leader != master && term > *last_term)
         {
             site.history.note("watch", Op::Leads { master: master.clone(), term }, 0, site.now());
             last = Some((master, term));
@@ -32,8 +35,10 @@ pub(super) async fn watch(load: Load) {
     }
 }
 
-/// Writes down where the swarm's minions worked since it was asked last. They tell wall-clock time
-/// of this machine, which nothing in a run turns for them.
+/// Copies the swarm's new attach and detach events into the history.
+///
+/// The events carry this machine's wall-clock time, which no nemesis skews for the swarm. This
+/// function converts it to the run's clock.
 pub fn write_down(load: &Load, swarm: &mut Swarm) {
     let wall = SystemClock::new().wall_unix_micros();
     let now = load.site.now();
@@ -44,38 +49,41 @@ pub fn write_down(load: &Load, swarm: &mut Swarm) {
     }
 }
 
-/// Waits until every minion of the swarm works through a master, and writes down where they worked
-/// meanwhile. A minion that does not within this time is recorded so in the history, and the
-/// checker finds it.
-pub async fn wait_for_all(load: &Load, swarm: &mut Swarm, within: Duration) {
+/// Waits up to `timeout` until every swarm minion is attached to a master, and records their
+/// attachments meanwhile.
+///
+/// A minion that is still detached at the timeout appears as detached in the history, where the
+/// checker reports it.
+pub async fn wait_for_all(load: &Load, swarm: &mut Swarm, timeout: Duration) {
     let site = &load.site;
-    let mut read = 0;
+    let mut records_seen = 0;
 
-    // `None` until there is a report about the minion.
-    let mut works: BTreeMap<String, Option<bool>> =
+    // Whether each minion is attached, or `None` until the history has a record about it.
+    let mut attached: BTreeMap<String, Option<bool>> =
         load.swarm.iter().map(|minion| (minion.clone(), None)).collect();
-    let end = site.now() + within;
+    let deadline = site.now() + timeout;
     loop {
         write_down(load, swarm);
-        let fresh = site.history.since(read);
-        read += fresh.len();
-        for operation in fresh {
+        let new_records = site.history.since(records_seen);
+        records_seen += new_records.len();
+        for operation in new_records {
             if let Op::Works { minion, master } = operation.op {
-                works.insert(minion, Some(master.is_some()));
+                attached.insert(minion, Some(master.is_some()));
             }
         }
 
-        if works.values().all(|works| *works == Some(true)) {
+        if attached.values().all(|attached| *attached == Some(true)) {
             return;
         }
-        if site.now() > end {
+        if site.now() > deadline {
             break;
         }
 
         tokio::time::sleep(LOOK).await;
     }
 
-    for (minion, _) in works.into_iter().filter(|(_, works)| works.is_none()) {
+    // Detached minions already have a record. Add one for the minions that never reported.
+    for (minion, _) in attached.into_iter().filter(|(_, attached)| attached.is_none()) {
         site.history.note("swarm", Op::Works { minion, master: None }, 0, site.now());
     }
 }

@@ -1,4 +1,5 @@
-//! Jobs and their returns, for minions of the swarm: submitted, waited for, read again.
+//! The job workload. Clients submit jobs to swarm minions, wait for the returns, and read the jobs
+//! again.
 
 use super::{Load, stream};
 use crate::real::site::{Outcome, Written};
@@ -14,46 +15,51 @@ use saltern_wire::{JobId, Map, Value};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// How many of them.
+/// The number of clients that submit jobs.
 pub const CLIENTS: u64 = 3;
 
-/// How long minions may accept a job: a minute of faults in a row does not let it expire.
+/// The time during which minions may accept a job, in milliseconds. It is long enough for a job to
+/// survive a minute of consecutive faults.
 pub const TTL_MS: u64 = 120_000;
 
-/// How long a client waits for a job before it goes on to the next one.
+/// The time that a client waits for a job before it submits the next. It is also the timeout for
+/// one read.
 const WAIT: Duration = Duration::from_secs(3);
 
-/// Most minions of one job.
+/// The maximum number of minions that one job targets.
 const MINIONS_MAX: usize = 6;
 
+/// Runs one client until the run stops. Each operation submits a `test.echo` job with a unique
+/// token to a few random swarm minions, and sometimes waits for the returns.
 pub(super) async fn run(load: Load, number: u64) {
     let site = &load.site;
     let mut rng = site.rng(stream::JOBS + number);
     let process = format!("jobs-{}", number + 1);
     let mut count = 0;
     while !site.stop.is_cancelled() && !load.swarm.is_empty() {
-        let turn = site.turn().await;
+        let permit = site.turn().await;
         count += 1;
         let token = format!("{process}-{count}");
-        let wanted = rng.random_range(1..=MINIONS_MAX.min(load.swarm.len()));
-        let minions: BTreeSet<String> = load.swarm.sample(&mut rng, wanted).cloned().collect();
+        let minion_count = rng.random_range(1..=MINIONS_MAX.min(load.swarm.len()));
+        let minions: BTreeSet<String> =
+            load.swarm.sample(&mut rng, minion_count).cloned().collect();
 
         let job = of("test.echo", token.clone(), &minions);
         let expect = digest(&Value::String(token.clone()));
-        let asked = JobAsked { pure: true, minions, expect, ttl_ms: TTL_MS };
-        if let Some(jid) = submit(&load, &process, &token, &job, asked, &mut rng).await {
+        let expected_job = JobAsked { pure: true, minions, expect, ttl_ms: TTL_MS };
+        if let Some(jid) = submit(&load, &process, &token, &job, expected_job, &mut rng).await {
             load.recent.add(jid);
             if rng.random_bool(0.4) {
                 wait(&load, &process, jid, &mut rng).await;
             }
         }
 
-        drop(turn);
+        drop(permit);
         site.rest(&mut rng, 60..240).await;
     }
 }
 
-/// A job for these minions with one argument.
+/// Builds a request to run `function` with one string argument on exactly these `minions`.
 pub(super) fn of(function: &str, argument: String, minions: &BTreeSet<String>) -> Submit {
     let expression = minions.iter().cloned().collect::<Vec<_>>().join(",");
     Submit {
@@ -68,31 +74,36 @@ pub(super) fn of(function: &str, argument: String, minions: &BTreeSet<String>) -
     }
 }
 
-/// Submits one job and writes down what became of that.
+/// Submits `job` and records the outcome in the history, under the client name `process`. `token`
+/// is the unique text that identifies this submission, and `expected` describes the job for the
+/// checkers.
+///
+/// Returns the jid if the submission was acknowledged.
 pub(super) async fn submit(
     load: &Load,
     process: &str,
     token: &str,
     job: &Submit,
-    asked: JobAsked,
+    expected: JobAsked,
     rng: &mut ChaCha8Rng,
 ) -> Option<JobId> {
     let site = &load.site;
-    let begun = site.now();
+    let started_at = site.now();
     let (outcome, jid) = match site.write::<_, Submitted>(rng, "/v1/jobs", job).await {
-        Written::Done(answer) => (Outcome::Done(answer.revision.0), Some(answer.value.jid)),
+        Written::Done(response) => (Outcome::Done(response.revision.0), Some(response.value.jid)),
         Written::Refused | Written::Denied => (Outcome::Refused, None),
         Written::Unknown => (Outcome::Unknown, None),
     };
-    let op = Op::Submit { token: token.into(), job: asked, jid: jid.map(|jid| jid.to_string()) };
-    site.record(process, op, outcome, begun);
+    let op = Op::Submit { token: token.into(), job: expected, jid: jid.map(|jid| jid.to_string()) };
+    site.record(process, op, outcome, started_at);
     jid
 }
 
-/// Waits until a job is done, or for a while.
+/// Polls a job until it is done, [`WAIT`] has passed, or the run stops. Every read is recorded in
+/// the history.
 pub(super) async fn wait(load: &Load, process: &str, jid: JobId, rng: &mut ChaCha8Rng) {
-    let end = load.site.now() + WAIT;
-    while load.site.now() < end && !load.site.stop.is_cancelled() {
+    let deadline = load.site.now() + WAIT;
+    while load.site.now() < deadline && !load.site.stop.is_cancelled() {
         if read(load, process, jid, rng).await {
             return;
         }
@@ -100,36 +111,38 @@ pub(super) async fn wait(load: &Load, process: &str, jid: JobId, rng: &mut ChaCh
     }
 }
 
-/// Reads a job, consistently, and writes down what was there. Gives whether it is done.
+/// Reads a job consistently from a random master and records the result in the history. Returns
+/// whether the job is done, which is `false` if the read fails.
 pub(super) async fn read(load: &Load, process: &str, jid: JobId, rng: &mut ChaCha8Rng) -> bool {
     let site = &load.site;
-    let begun = site.now();
+    let started_at = site.now();
     let mut client = site.client_of(rng.random_range(0..site.masters()));
 
     let path = format!("/v1/jobs/{jid}");
-    let asked = tokio::time::timeout(WAIT, client.get::<JobView>(&path, "consistent=true")).await;
+    let result = tokio::time::timeout(WAIT, client.get::<JobView>(&path, "consistent=true")).await;
     let op = |job| Op::ReadJob { jid: jid.to_string(), job };
-    match asked {
-        Ok(Ok(answer)) => {
-            let job = seen(&answer.value);
+    match result {
+        Ok(Ok(response)) => {
+            let job = seen(&response.value);
             let done = job.as_ref().is_some_and(|job| job.done);
-            site.record(process, op(job), Outcome::Done(answer.revision.0), begun);
+            site.record(process, op(job), Outcome::Done(response.revision.0), started_at);
             done
         }
-        // A master that answers that there is no such job has answered.
+        // "Not found" is a valid result of the read, not a failure.
         Ok(Err(ClientError::Refused { failure })) if failure.code == ApiErrorCode::NotFound => {
-            site.record(process, op(None), Outcome::Done(0), begun);
+            site.record(process, op(None), Outcome::Done(0), started_at);
             false
         }
         Ok(Err(_)) | Err(_) => {
-            site.record(process, op(None), Outcome::Refused, begun);
+            site.record(process, op(None), Outcome::Refused, started_at);
             site.rest(rng, 40..80).await;
             false
         }
     }
 }
 
-/// The submission that a job's arguments name, if it is one of ours.
+/// Extracts from a job's arguments the unique token of the workload submission that created it.
+/// Returns `None` if the job does not have the form that the workloads use.
 pub fn token_of(function: &str, arguments: &[Value]) -> Option<String> {
     let text = arguments.first()?.as_str()?;
     match function {
@@ -139,7 +152,8 @@ pub fn token_of(function: &str, arguments: &[Value]) -> Option<String> {
     }
 }
 
-/// A job as a master shows it, for the history.
+/// Converts a master's view of a job into the form that the history stores. Returns `None` if the
+/// job has no workload token.
 pub fn seen(view: &JobView) -> Option<JobSeen> {
     let token = token_of(&view.summary.function, &view.summary.arguments)?;
     let returned =
@@ -161,6 +175,7 @@ pub fn seen(view: &JobView) -> Option<JobSeen> {
     })
 }
 
+/// Returns the name that the API uses for a minion's progress in a job, such as `returned`.
 fn word(state: Progress) -> String {
     serde_json::to_value(state)
         .ok()

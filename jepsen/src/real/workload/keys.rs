@@ -1,5 +1,5 @@
-//! The life of a key: decisions on the guests' keys, one at a time, while the guests try to work;
-//! and readers who look.
+//! The key lifecycle workload. One client accepts, rejects and deletes the keys of the guest
+//! minions, one at a time, while those minions try to attach. It also reads the key list.
 
 use super::{Load, stream};
 use crate::real::site::{Outcome, Written};
@@ -10,10 +10,12 @@ use saltern_history::Op;
 use saltern_wire::api::{KeyChanges, KeyDecision, KeySelection, KeyView};
 use std::collections::BTreeMap;
 
-/// Two accepts and two rejects for every delete: a deleted key is not there until its minion enrols
-/// again.
+/// The key decisions from which the client chooses at random. Deletes are rarer because a deleted
+/// key is gone until its minion submits it again.
 const DECISIONS: [&str; 5] = ["accept", "reject", "accept", "reject", "delete"];
 
+/// Applies random key decisions to random guest minions until the run stops, and reads the key list
+/// after about half of them.
 pub(super) async fn run(load: Load) {
     let site = &load.site;
     let mut rng = site.rng(stream::KEYS);
@@ -24,20 +26,23 @@ pub(super) async fn run(load: Load) {
             return;
         };
 
-        let turn = site.turn().await;
+        let permit = site.turn().await;
         decide(&load, "keys", minion, decision, &mut rng).await;
         if rng.random_bool(0.5) {
             let master = rng.random_range(0..site.masters());
             read(&load, "keys", master).await;
         }
 
-        drop(turn);
+        drop(permit);
         site.rest(&mut rng, 30..150).await;
     }
 }
 
-/// Decides on one key and writes down what became of that. Gives whether it is known to be so from
-/// now on.
+/// Applies `decision` (`accept`, `reject` or `delete`) to the key of `minion`, and records the
+/// outcome in the history under the client name `process`.
+///
+/// Returns whether the cluster gave a definite response, including that there was nothing to
+/// change.
 pub(super) async fn decide(
     load: &Load,
     process: &str,
@@ -48,14 +53,15 @@ pub(super) async fn decide(
     let site = &load.site;
     let path = format!("/v1/keys/{decision}");
     let body = KeyDecision { select: KeySelection::Glob(minion.to_owned()), include_decided: true };
-    let begun = site.now();
+    let started_at = site.now();
 
     let written = site.write::<_, KeyChanges>(rng, &path, &body).await;
     let (outcome, changed) = match written {
-        Written::Done(answer) => {
-            (Outcome::Done(answer.revision.0), !answer.value.changed.is_empty())
+        Written::Done(response) => {
+            (Outcome::Done(response.revision.0), !response.value.changed.is_empty())
         }
-        // The key is so already, or it is not there: an answer, and nothing changes.
+        // The key is already in that state or does not exist. The request completed without a
+        // change.
         Written::Denied => (Outcome::Done(0), false),
         Written::Refused => (Outcome::Refused, false),
         Written::Unknown => (Outcome::Unknown, false),
@@ -63,23 +69,24 @@ pub(super) async fn decide(
 
     let known = matches!(outcome, Outcome::Done(_));
     let op = Op::Decide { minion: minion.to_owned(), decision: decision.into(), changed };
-    site.record(process, op, outcome, begun);
+    site.record(process, op, outcome, started_at);
     known
 }
 
-/// Reads all keys consistently at one master and writes down what was there.
+/// Reads all keys consistently from one master and records the result in the history under the
+/// client name `process`.
 pub(super) async fn read(load: &Load, process: &str, master: usize) {
     let site = &load.site;
-    let begun = site.now();
+    let started_at = site.now();
     let mut client = site.client_of(master);
-    let answer = site.read(client.get::<Vec<KeyView>>("/v1/keys", "consistent=true")).await;
+    let response = site.read(client.get::<Vec<KeyView>>("/v1/keys", "consistent=true")).await;
     let outcome =
-        answer.as_ref().map_or(Outcome::Refused, |answer| Outcome::Done(answer.revision.0));
-    let keys = answer.map(|answer| states(&answer.value)).unwrap_or_default();
-    site.record(process, Op::ReadKeys { keys }, outcome, begun);
+        response.as_ref().map_or(Outcome::Refused, |response| Outcome::Done(response.revision.0));
+    let keys = response.map(|response| states(&response.value)).unwrap_or_default();
+    site.record(process, Op::ReadKeys { keys }, outcome, started_at);
 }
 
-/// The keys by minion.
+/// Returns the state of each key in lower case, such as `accepted`, by minion id.
 pub fn states(keys: &[KeyView]) -> BTreeMap<String, String> {
     keys.iter()
         .map(|key| (key.minion.to_string(), format!("{:?}", key.state).to_lowercase()))

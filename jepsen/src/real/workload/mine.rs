@@ -1,5 +1,5 @@
-//! Mine registers: minions report numbers that rise. A minion reads its number from a file when the
-//! job runs, so the number that it reports never falls, however late a job runs.
+//! The mine workload: minions send increasing numbers to the Salt mine. A minion reads its number
+//! from a file at the moment the job runs, so the number never decreases, even if a job runs late.
 
 use super::{Load, jobs, stream};
 use crate::real::site::{Outcome, Site, Written};
@@ -14,30 +14,34 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::Duration;
 
-/// The mine function under which the numbers stand.
+/// The mine function name under which the numbers are stored.
 pub const FUNCTION: &str = "number";
 
-/// How long a send may take until its outcome no longer matters; the next one supersedes it.
+/// The time to wait for a `mine.send` job. After that its outcome no longer matters, because the
+/// next send supersedes it.
 const WAIT: Duration = Duration::from_secs(4);
 
+/// Runs the mine client until the run stops. Each step increments one minion's number, has the
+/// minion send it to the mine, and reads the numbers of three random minions.
 pub(super) async fn run(load: Load) {
     let site = &load.site;
     let mut rng = site.rng(stream::MINE);
     let mut counters = vec![0_u64; load.workers.len()];
 
-    // One session over all masters: the revision of every answer is handed back with the next
-    // question.
+    // This client keeps one read session across all masters. It passes the revision of each
+    // response with the next request.
     let mut session = site.client(&mut rng, None);
     while !site.stop.is_cancelled() && !counters.is_empty() {
-        let turn = site.turn().await;
+        let permit = site.turn().await;
         let number = rng.random_range(0..counters.len());
         counters[number] += 1;
         let minion = &load.workers[number];
         let counter = counters[number];
-        let begun = site.now();
+        let started_at = site.now();
         let outcome = send(site, minion, counter, &mut rng).await;
-        site.record("mine", Op::MineSend { minion: minion.clone(), counter }, outcome, begun);
+        site.record("mine", Op::MineSend { minion: minion.clone(), counter }, outcome, started_at);
 
+        // Read either consistently or within the session.
         for _ in 0..3 {
             let minion = &load.workers[rng.random_range(0..load.workers.len())];
             if rng.random_bool(0.5) {
@@ -48,20 +52,22 @@ pub(super) async fn run(load: Load) {
             }
         }
 
-        drop(turn);
+        drop(permit);
         site.rest(&mut rng, 50..200).await;
     }
 }
 
+/// Writes `counter` to the minion's counter file, and runs a job that sends the file's contents to
+/// the mine. Returns `Done` if the minion confirms the send in time, and otherwise `Unknown`.
 async fn send(site: &Site, minion: &str, counter: u64, rng: &mut ChaCha8Rng) -> Outcome {
-    let fact = site.dir.join(format!("fact-{minion}"));
-    if let Err(error) = write_fact(&fact, counter) {
+    let counter_file = site.dir.join(format!("fact-{minion}"));
+    if let Err(error) = write_fact(&counter_file, counter) {
         tracing::error!(%error, "the fact of {minion} cannot be written");
         return Outcome::Unknown;
     }
 
     let mut job = jobs::of("mine.send", FUNCTION.into(), &BTreeSet::from([minion.to_owned()]));
-    job.arguments.push(format!("cat {}", fact.display()).into());
+    job.arguments.push(format!("cat {}", counter_file.display()).into());
     job.keywords.insert("mine_function".into(), "cmd.run".into());
     let written = site.write::<_, Submitted>(rng, "/v1/jobs", &job).await;
     let Written::Done(submitted) = written else { return Outcome::Unknown };
@@ -71,43 +77,51 @@ async fn send(site: &Site, minion: &str, counter: u64, rng: &mut ChaCha8Rng) -> 
     }
 }
 
-/// A number is written whole or not at all.
+/// Replaces the file at `path` with `counter` atomically, so that a job never reads a partial
+/// number.
 fn write_fact(path: &Path, counter: u64) -> std::io::Result<()> {
     let next = path.with_extension("next");
     std::fs::write(&next, counter.to_string())?;
     std::fs::rename(next, path)
 }
 
-/// Waits for the minion to say that its report is committed.
+/// Polls a `mine.send` job until it is done. Returns the revision of the last read if the minion
+/// returned `true`, which means that its mine value is committed. Returns `None` for any other
+/// result.
 async fn committed(site: &Site, jid: JobId, rng: &mut ChaCha8Rng) -> Option<u64> {
     loop {
         let mut client = site.client(rng, None);
-        let answer = site.read(client.get::<JobView>(&format!("/v1/jobs/{jid}"), "")).await;
-        if let Some(answer) = answer.filter(|answer| answer.value.summary.state == JobState::Done) {
-            let returned = answer.value.returns.values().next()?;
+        let response = site.read(client.get::<JobView>(&format!("/v1/jobs/{jid}"), "")).await;
+        if let Some(response) =
+            response.filter(|response| response.value.summary.state == JobState::Done)
+        {
+            let returned = response.value.returns.values().next()?;
             return (returned.success && returned.value == Value::Bool(true))
-                .then_some(answer.revision.0);
+                .then_some(response.revision.0);
         }
         tokio::time::sleep(Duration::from_millis(60)).await;
     }
 }
 
+/// Reads the number of `minion` from the mine and records the result in the history. Pauses briefly
+/// if the read fails.
 async fn read(site: &Site, process: &str, minion: &str, consistent: bool, client: &mut Client) {
-    let begun = site.now();
+    let started_at = site.now();
     let path = format!("/v1/mine?kind=glob&target={minion}&function={FUNCTION}");
     let parameters = if consistent { "consistent=true" } else { "" };
-    let answer = site.read(client.get::<Vec<MineEntry>>(&path, parameters)).await;
+    let response = site.read(client.get::<Vec<MineEntry>>(&path, parameters)).await;
     let outcome =
-        answer.as_ref().map_or(Outcome::Refused, |answer| Outcome::Done(answer.revision.0));
-    let counter = answer.as_ref().and_then(|answer| numbers(&answer.value).remove(minion));
+        response.as_ref().map_or(Outcome::Refused, |response| Outcome::Done(response.revision.0));
+    let counter = response.as_ref().and_then(|response| numbers(&response.value).remove(minion));
     let op = Op::ReadMine { minion: minion.to_owned(), consistent, counter };
-    site.record(process, op, outcome, begun);
-    if answer.is_none() {
+    site.record(process, op, outcome, started_at);
+    if response.is_none() {
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
 }
 
-/// The numbers in the mine by minion.
+/// Returns the number in each mine entry, by minion id. Entries that do not hold a number are
+/// skipped.
 pub fn numbers(entries: &[MineEntry]) -> BTreeMap<String, u64> {
     let number = |entry: &MineEntry| entry.value.as_str()?.trim().parse().ok();
     entries.iter().filter_map(|entry| Some((entry.minion.to_string(), number(entry)?))).collect()

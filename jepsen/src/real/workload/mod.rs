@@ -1,26 +1,26 @@
-//! Workloads: clients that do one thing each, one operation after another, and write down what they
-//! heard. One kind a file.
+//! Workloads: the clients of a Jepsen run. Each client performs one kind of operation, one at a
+//! time, and records every result in the history. Each workload has its own module.
 //!
 //! | file | what its clients do | promise |
 //! |---|---|---|
-//! | [`registers`] | write replicated settings that rise, one writer a register; read their own writes at other masters | P1, P8 |
-//! | [`reads`] | read all registers at once: confirmed, within a session, and as they come | P1, P6 |
-//! | [`keys`] | accept, reject and delete the keys of guests | P1 |
-//! | [`set`] | show new keys to masters: a set that only grows | P1 |
-//! | [`jobs`] | submit jobs, wait for returns | P2, P4, P5 |
-//! | [`starts`] | jobs whose every start leaves a line on the minion's disk | P3 |
-//! | [`mine`] | let minions report rising numbers | P6 |
-//! | [`append`] | one command that appends to several lists | P2 |
-//! | [`events`] | listen to every master's stream of events | P2 |
-//! | [`revoke`] | decide on a key and prove it to masters at the same time | P1, P10 |
-//! | [`storms`] | bursts of jobs for the whole swarm | P2, P5 |
-//! | [`pushes`] | push directories against each other, and read their revisions | P12 |
-//! | [`failover`] | watch who leads, and through whom every minion of the swarm works | P7 |
+//! | [`registers`] | write increasing settings, and read them back at other masters | P1, P8 |
+//! | [`reads`] | read all registers: consistently, within a session, or locally | P1, P6 |
+//! | [`keys`] | accept, reject and delete the keys of guest minions | P1 |
+//! | [`set`] | submit new keys to masters, forming a grow-only set | P1 |
+//! | [`jobs`] | submit jobs and wait for their returns | P2, P4, P5 |
+//! | [`starts`] | submit jobs that append a line to a file each time they start | P3 |
+//! | [`mine`] | make minions send increasing numbers to the mine | P6 |
+//! | [`append`] | append to several lists with one command | P2 |
+//! | [`events`] | listen to every master's event stream | P2 |
+//! | [`revoke`] | accept and reject a key, and authenticate with it in between | P1, P10 |
+//! | [`storms`] | submit bursts of jobs to the whole swarm | P2, P5 |
+//! | [`pushes`] | push directories concurrently, and read the resulting revisions | P12 |
+//! | [`failover`] | record the leader, and the master of each swarm minion | P7 |
 //!
-//! **Invariants.** A key, a register and a mine value have one writer each, so what a read may show
-//! is known. A write is asked for until its outcome is known. Every client ends when the run does,
-//! after the operation that it is at. Before each operation a client takes its turn
-//! ([`Site::turn`]), so that all of them can be made to rest.
+//! Every key, register and mine value has exactly one writer, so the checkers know which values a
+//! read may return. A write is retried until its outcome is known. When the run ends, each client
+//! finishes its current operation and stops. A client takes a permit before each operation
+//! ([`Site::turn`]), which lets a nemesis pause all clients.
 
 pub mod append;
 pub mod events;
@@ -47,43 +47,44 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use tokio::task::JoinSet;
 
-/// Jobs that readers choose from: the newest are the ones that a fault may take away.
+/// The number of recent jobs from which readers choose. The newest jobs are the ones that a fault
+/// could lose.
 const RECENT_JOBS: usize = 64;
 
-/// How the ids of a swarm begin.
+/// The prefix of the ids of the swarm's simulated minions.
 const SWARM_PREFIX: &str = "web";
 
-/// A kind of load.
+/// A kind of client that a Jepsen run can start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Workload {
-    /// [`registers`]
+    /// Writes increasing values to cluster settings ([`registers`]).
     Registers,
-    /// [`reads`]
+    /// Reads the registers in every consistency mode ([`reads`]).
     Reads,
-    /// [`keys`]
+    /// Accepts, rejects and deletes minion keys ([`keys`]).
     Keys,
-    /// [`set`]
+    /// Submits new keys, forming a grow-only set ([`set`]).
     Set,
-    /// [`jobs`]
+    /// Submits jobs and waits for their returns ([`jobs`]).
     Jobs,
-    /// [`starts`]
+    /// Submits jobs that record each of their starts on disk ([`starts`]).
     Starts,
-    /// [`mine`]
+    /// Sends increasing numbers to the mine and reads them ([`mine`]).
     Mine,
-    /// [`append`]
+    /// Appends to several lists atomically and reads them ([`append`]).
     Append,
-    /// [`events`]
+    /// Listens to every master's event stream ([`events`]).
     Events,
-    /// [`revoke`]
+    /// Accepts and rejects keys, and authenticates with them ([`revoke`]).
     Revoke,
-    /// [`storms`]
+    /// Submits bursts of jobs to the whole swarm ([`storms`]).
     Storms,
-    /// [`pushes`]
+    /// Pushes directories of files concurrently ([`pushes`]).
     Pushes,
 }
 
 impl Workload {
-    /// Its name in mixes and reports.
+    /// Returns the name of this workload in test mixes and reports.
     pub fn name(self) -> &'static str {
         match self {
             Self::Registers => "registers",
@@ -102,7 +103,7 @@ impl Workload {
     }
 }
 
-/// Jobs that were acknowledged lately.
+/// The ids of the most recently acknowledged jobs, at most [`RECENT_JOBS`]. Clones share the list.
 #[derive(Debug, Clone, Default)]
 pub struct Recent(Arc<Mutex<Vec<JobId>>>);
 
@@ -120,44 +121,48 @@ impl Recent {
     }
 }
 
-/// A master as minions reach it.
+/// A master's name and the address at which minions connect to it.
 #[derive(Debug, Clone)]
 pub struct Port {
-    /// Its name.
+    /// The name of the master.
     pub master: String,
-    /// Where sessions begin.
+    /// The address on which the master accepts minion sessions.
     pub session: SocketAddr,
 }
 
-/// What every client holds. Clones share everything.
+/// The state that every workload client needs. Clones share all of it.
 #[derive(Clone)]
 pub struct Load {
-    /// Masters, history, clock, end.
+    /// The masters' API sockets, and the run's history, clock and stop signal.
     pub site: Site,
-    /// Who may be without a majority.
+    /// The masters that may currently be cut off from a majority.
     pub apart: Apart,
-    /// Minions that are processes, and work.
+    /// The ids of the minion processes that run jobs.
     pub workers: Arc<Vec<String>>,
-    /// Minions that are processes, and whose keys come and go.
+    /// The ids of the minion processes whose keys are accepted, rejected and deleted during the
+    /// run.
     pub guests: Arc<Vec<String>>,
-    /// Minions of the swarm.
+    /// The ids of the simulated minions in the swarm.
     pub swarm: Arc<Vec<String>>,
-    /// Where sessions begin.
+    /// The address at which minions connect to each master, by master index.
     pub ports: Arc<Vec<Port>>,
-    /// Minions that are nothing but a key.
+    /// The factory for phantoms, fake minions that only present a key to a master.
     pub phantoms: Arc<Phantoms>,
-    /// Jobs to read.
+    /// The recently acknowledged jobs, from which readers choose.
     pub recent: Recent,
 }
 
 impl Load {
-    /// The load of a testbed.
+    /// Creates the client state for the cluster in `testbed`.
+    ///
+    /// Fails if the cluster's CA fingerprint is malformed or the ZeroMQ transport cannot be
+    /// created.
     pub fn new(testbed: &Testbed) -> anyhow::Result<Self> {
         let fleet = &testbed.cluster.fleet;
-        let session = fleet.ports().session;
-        let port = |master: &saltern_lab::fleet::Master| Port {
+        let session_port = fleet.ports().session;
+        let endpoint_of = |master: &saltern_lab::fleet::Master| Port {
             master: master.name.clone(),
-            session: SocketAddr::from((master.address, session)),
+            session: SocketAddr::from((master.address, session_port)),
         };
 
         let ids: Vec<String> = fleet.minions.iter().map(|minion| minion.id.clone()).collect();
@@ -170,13 +175,15 @@ impl Load {
             workers: Arc::new(workers.to_vec()),
             guests: Arc::new(guests.to_vec()),
             swarm: Arc::new(swarm),
-            ports: Arc::new(fleet.masters.iter().map(port).collect()),
+            ports: Arc::new(fleet.masters.iter().map(endpoint_of).collect()),
             phantoms: Arc::new(Phantoms::new(testbed.cluster.ca_fingerprint.parse()?)?),
             recent: Recent::default(),
         })
     }
 
-    /// Starts the clients of these kinds, so many of them readers. Each ends after the site's stop.
+    /// Spawns the clients of each workload in `kinds` into `clients`, plus a task that records
+    /// leader changes. `readers` is the number of clients for [`Workload::Reads`]. All of them end
+    /// when the run stops.
     pub fn start(&self, kinds: &[Workload], readers: u64, clients: &mut JoinSet<()>) {
         for kind in kinds {
             match kind {
@@ -228,7 +235,8 @@ impl Load {
     }
 }
 
-/// Streams of random numbers, one a client; nemeses have the first.
+/// The first random number stream of each workload. A client adds its own number, so that each
+/// client has a separate stream. Stream 1 belongs to the nemeses.
 pub(super) mod stream {
     pub const REGISTERS: u64 = 100;
     pub const READS: u64 = 200;

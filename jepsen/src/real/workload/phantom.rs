@@ -1,5 +1,5 @@
-//! Phantoms: minions that are nothing but a key. They open a session with a master, say who they
-//! are, and hear their key's status.
+//! Phantoms: fake minions that consist only of an id and a key. A phantom opens a session with a
+//! master, identifies itself, and receives the status of its key.
 
 use super::Port;
 use anyhow::Context;
@@ -16,30 +16,34 @@ use saltern_wire::level::LEVEL;
 use saltern_wire::session::{Attach, KeyStatus, SessionRole, ToMaster, ToMinion};
 use std::time::Duration;
 
-/// How long a master may take to say how a key stands, on a busy machine.
+/// The maximum time for a master to report the status of a key. It allows for a busy machine.
 const PATIENCE: Duration = Duration::from_secs(4);
 
-/// What phantoms share.
+/// A factory and transport for phantoms, the fake minions that only present a key to a master.
 pub struct Phantoms {
     transport: ZmqTransport,
     ca: Fingerprint,
 }
 
-/// One key and the name that it goes by.
+/// A fake minion that has an id and a key but no process. It only requests the status of its key.
 pub struct Phantom {
-    /// Its name.
+    /// The minion id.
     pub id: String,
     credentials: MinionCredentials,
     incarnation: u64,
 }
 
 impl Phantoms {
-    /// Phantoms that trust the cluster with this CA.
+    /// Creates a factory for fake minions that trust the cluster whose CA has the fingerprint `ca`.
+    ///
+    /// Fails if the ZeroMQ transport cannot be created.
     pub fn new(ca: Fingerprint) -> anyhow::Result<Self> {
         Ok(Self { transport: ZmqTransport::new(ConnectionLimits::default())?, ca })
     }
 
-    /// A new key under a name.
+    /// Creates a fake minion with this `id` and a new random key.
+    ///
+    /// Fails if `id` is not a valid minion id.
     pub fn make(&self, id: &str, rng: &mut ChaCha8Rng) -> anyhow::Result<Phantom> {
         let credentials = MinionCredentials {
             identity: Identity::from_seed(rng.random()),
@@ -49,10 +53,14 @@ impl Phantoms {
         Ok(Phantom { id: id.to_owned(), credentials, incarnation: rng.random() })
     }
 
-    /// Shows a key to a master and hears how it stands. The session ends with that.
-    pub async fn ask(&self, phantom: &Phantom, port: &Port) -> anyhow::Result<KeyStatus> {
-        let standing = async {
-            let address = Address::new(port.session.ip().to_string(), port.session.port());
+    /// Opens a session with a master as the fake minion `phantom`, and returns the status of its
+    /// key. The session is then closed.
+    ///
+    /// Fails if the session cannot be opened, or if the master sends no status within
+    /// [`KEY_STATUS_TIMEOUT`].
+    pub async fn ask(&self, phantom: &Phantom, endpoint: &Port) -> anyhow::Result<KeyStatus> {
+        let status = async {
+            let address = Address::new(endpoint.session.ip().to_string(), endpoint.session.port());
             let link = self.transport.dial(&address).await?;
             let mut session =
                 Session::open(link, &phantom.credentials, &SystemEntropy, PATIENCE).await?;
@@ -70,14 +78,14 @@ impl Phantoms {
 
             session.sender.send(&ToMaster::Attach(attach)).await?;
             loop {
-                if let ToMinion::KeyStatus(standing) = session.receiver.recv().await? {
-                    return anyhow::Ok(standing);
+                if let ToMinion::KeyStatus(status) = session.receiver.recv().await? {
+                    return anyhow::Ok(status);
                 }
             }
         };
 
-        tokio::time::timeout(PATIENCE, standing)
+        tokio::time::timeout(PATIENCE, status)
             .await
-            .with_context(|| format!("{} does not say", port.master))?
+            .with_context(|| format!("{} does not say", endpoint.master))?
     }
 }

@@ -1,8 +1,9 @@
-//! Operators who push directories into the same environment with `saltern files push`, each time at
-//! a drawn master.
+//! The file push workload. Clients act as operators who push directories into the same environment
+//! with `saltern files push`, each time through a random master.
 //!
-//! Every file of a push holds its number. Each environment takes fewer pushes than it keeps
-//! revisions, so every acknowledged one has to be readable on every master at the end.
+//! Every file of a push contains the number of that push. An environment receives no more pushes
+//! than the number of revisions that it retains, so every acknowledged push must be readable on
+//! every master at the end.
 
 use super::{Load, stream};
 use crate::real::site::{Outcome, Site};
@@ -16,21 +17,22 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::task::JoinSet;
 
-/// Clients that push.
+/// The number of clients that push.
 const CLIENTS: u64 = 2;
 
-/// The files of each push.
+/// The paths of the files in each push.
 const FILES: [&str; 2] = ["top", "directory/below"];
 
-/// How long a push may take.
+/// The timeout for one push.
 const PUSH_WITHIN: Duration = Duration::from_secs(20);
 
-/// How long a read may take.
+/// The timeout for reading one file.
 const READ_WITHIN: Duration = Duration::from_secs(5);
 
-/// How long the masters have at the end to catch up.
+/// The time that the masters get at the end of the run to fetch all pushed revisions.
 const CATCH_UP_WITHIN: Duration = Duration::from_secs(60);
 
+/// Spawns the pushing clients into `clients`. They share one counter for the push numbers.
 pub(super) fn start(load: &Load, clients: &mut JoinSet<()>) {
     let numbers = Arc::new(AtomicU64::new(0));
     for client in 0..CLIENTS {
@@ -38,22 +40,23 @@ pub(super) fn start(load: &Load, clients: &mut JoinSet<()>) {
     }
 }
 
+/// Runs one pushing client until the run stops. `numbers` hands out a unique number for each push.
 async fn run(site: Site, client: u64, numbers: Arc<AtomicU64>) {
     let mut rng = site.rng(stream::PUSHES + client);
     let process = format!("pushes-{}", client + 1);
     while !site.stop.is_cancelled() {
-        let turn = site.turn().await;
+        let permit = site.turn().await;
         let number = numbers.fetch_add(1, Ordering::Relaxed);
-        let begun = site.now();
+        let started_at = site.now();
         let pushed = push(&site, rng.random_range(0..site.masters()), number).await;
         let commit = pushed
             .inspect_err(|error| tracing::debug!(%error, number, "a push was not acknowledged"))
             .ok();
         let outcome = if commit.is_some() { Outcome::Done(0) } else { Outcome::Unknown };
-        site.record(&process, Op::Push { number, commit: commit.clone() }, outcome, begun);
+        site.record(&process, Op::Push { number, commit: commit.clone() }, outcome, started_at);
 
-        // At once, and at a master that may be fetching it: it serves all of the revision or
-        // nothing.
+        // Read the revision at once from a master that may still be fetching it. The master must
+        // serve all of the revision or none of it.
         if let Some(commit) = commit
             && let Some(found) =
                 read(&site, rng.random_range(0..site.masters()), number, &commit).await
@@ -61,16 +64,18 @@ async fn run(site: Site, client: u64, numbers: Arc<AtomicU64>) {
             site.history.note(&process, Op::ReadRevision { number, found }, 0, site.now());
         }
 
-        drop(turn);
+        drop(permit);
         site.rest(&mut rng, 0..400).await;
     }
 }
 
+/// Returns the environment for push `number`. It changes before any pushed revision would expire.
 fn environment(number: u64) -> String {
     format!("round-{}", number / REVISIONS_KEPT as u64)
 }
 
-/// Gives the revision, if it was acknowledged.
+/// Pushes a directory whose files contain `number` through one master. Returns the git commit of
+/// the new revision, or an error if the push was not acknowledged.
 async fn push(site: &Site, master: usize, number: u64) -> anyhow::Result<String> {
     let tree = tempfile::tempdir_in(&site.dir)?;
     std::fs::create_dir(tree.path().join("directory"))?;
@@ -89,7 +94,8 @@ async fn push(site: &Site, master: usize, number: u64) -> anyhow::Result<String>
     Ok(pushed.commit.map(|commit| commit.to_string()).unwrap_or_default())
 }
 
-/// What follows the name in each file of a revision, if the master serves it.
+/// Reads each file of push `number` at `commit` from one master, and returns the push number
+/// written in each. Returns `None` if the master does not serve all the files.
 async fn read(site: &Site, master: usize, number: u64, commit: &str) -> Option<Vec<String>> {
     let mut client = site.client_of(master);
     let mut found = Vec::new();
@@ -105,16 +111,18 @@ async fn read(site: &Site, master: usize, number: u64, commit: &str) -> Option<V
     Some(found)
 }
 
-/// Reads every acknowledged revision on every master. One that is not served is not written down,
-/// and the checker misses it.
+/// Reads every acknowledged push from every master and records the contents in the history.
+///
+/// A revision that a master still does not serve after [`CATCH_UP_TIMEOUT`] gets no record, which
+/// the checker reports as missing.
 pub async fn read_all(load: &Load) {
     let site = &load.site;
-    let end = site.now() + CATCH_UP_WITHIN;
+    let deadline = site.now() + CATCH_UP_WITHIN;
     for operation in site.history.operations() {
         let Op::Push { number, commit: Some(commit) } = operation.op else { continue };
         for (master, port) in load.ports.iter().enumerate() {
             let mut found = read(site, master, number, &commit).await;
-            while found.is_none() && site.now() < end {
+            while found.is_none() && site.now() < deadline {
                 tokio::time::sleep(Duration::from_millis(200)).await;
                 found = read(site, master, number, &commit).await;
             }

@@ -1,34 +1,44 @@
-//! Readers of the registers, in every mode of consistency, and of jobs.
+//! The read workload. Clients read the registers in every consistency mode, and also read recent
+//! jobs.
 
 use super::{Load, jobs, registers, stream};
 use rand::RngExt;
 use rand::seq::IndexedRandom;
 use saltern_history::ReadMode;
 
-/// How many of them, unless the command line asks for more.
+/// The default number of reading clients. The command line can request more.
 pub const CLIENTS: u64 = 6;
 
+/// Runs one reading client until the run stops. Each operation reads the registers or a recent job
+/// from a random master.
 pub(super) async fn run(load: Load, number: u64) {
     let site = &load.site;
     let mut rng = site.rng(stream::READS + number);
 
-    // A session each: the newest revision that it saw goes from master to master with it. What it
-    // reads otherwise is not of it.
+    // Each client has one read session, which passes the newest revision that it has seen from
+    // master to master. Reads in the other modes are recorded under a different name, because they
+    // are not part of the session.
     let session = format!("session-{}", number + 1);
     let process = format!("reads-{}", number + 1);
-    let mut newest = 0;
+    let mut newest_revision = 0;
     while !site.stop.is_cancelled() {
-        let turn = site.turn().await;
+        let permit = site.turn().await;
         let master = rng.random_range(0..site.masters());
         match rng.random_range(0..8_u32) {
             0..3 => drop(
                 registers::read(&load, &process, master, ReadMode::Consistent, 0, &mut rng).await,
             ),
             3..6 => {
-                let seen =
-                    registers::read(&load, &session, master, ReadMode::Session, newest, &mut rng)
-                        .await;
-                newest = newest.max(seen);
+                let revision = registers::read(
+                    &load,
+                    &session,
+                    master,
+                    ReadMode::Session,
+                    newest_revision,
+                    &mut rng,
+                )
+                .await;
+                newest_revision = newest_revision.max(revision);
             }
             6 => drop(registers::read(&load, &process, master, ReadMode::Local, 0, &mut rng).await),
             _ => {
@@ -38,7 +48,7 @@ pub(super) async fn run(load: Load, number: u64) {
             }
         }
 
-        drop(turn);
+        drop(permit);
         site.rest(&mut rng, 2..10).await;
     }
 }

@@ -1,8 +1,8 @@
-//! Registers: replicated settings that nothing in a run depends on, one writer each, whose values
-//! rise.
+//! The register workload. The registers are replicated settings that do not affect the run. Each
+//! has one writer, which writes increasing values.
 //!
-//! Each write is acknowledged by whichever master took it; now and then its writer reads it back at
-//! a drawn master and hands in the revision of its acknowledgement.
+//! Any master may acknowledge a write. The writer sometimes reads the value back from a random
+//! master, passing the revision of the acknowledgement.
 
 use super::{Load, stream};
 use crate::real::site::{Outcome, Written};
@@ -12,8 +12,9 @@ use saltern_history::{Op, ReadMode};
 use saltern_wire::Value;
 use std::collections::BTreeMap;
 
-/// The registers and their first values. Nothing is kept, expires or is replaced within a run by
-/// them.
+/// The settings that serve as registers, each with the base value from which its writer counts up.
+/// The values are so large that no retention limit, expiry or replacement takes effect during a
+/// run.
 pub const NAMES: [(&str, u64); 10] = [
     ("keep_jobs_seconds", 1_000_000),
     ("pending_keys_seconds", 1_000_000),
@@ -27,37 +28,48 @@ pub const NAMES: [(&str, u64); 10] = [
     ("failback_per_second", 1_000_000),
 ];
 
-/// One write in so many is read back.
+/// The number of writes per read-back: a writer reads back every value that is a multiple of this.
 const READ_BACK_EVERY: u64 = 4;
 
+/// Runs the only writer of register `number` until the run stops. It writes increasing values and
+/// sometimes reads one back from a random master.
 pub(super) async fn run(load: Load, number: usize) {
     let site = &load.site;
     let mut rng = site.rng(stream::REGISTERS + number as u64);
     let (name, mut value) = NAMES[number];
     let process = format!("register-{}", number + 1);
     while !site.stop.is_cancelled() {
-        let turn = site.turn().await;
+        let permit = site.turn().await;
         value += 1;
-        let begun = site.now();
+        let started_at = site.now();
         let written = site.put::<_, Value>(&mut rng, &format!("/v1/config/{name}"), &value).await;
         let (outcome, revision) = match &written {
-            Written::Done(answer) => (Outcome::Done(answer.revision.0), answer.revision.0),
+            Written::Done(response) => (Outcome::Done(response.revision.0), response.revision.0),
             Written::Refused | Written::Denied => (Outcome::Refused, 0),
             Written::Unknown => (Outcome::Unknown, 0),
         };
-        site.record(&process, Op::SetRegister { register: name.into(), value }, outcome, begun);
+        site.record(
+            &process,
+            Op::SetRegister { register: name.into(), value },
+            outcome,
+            started_at,
+        );
+
+        // Read-your-writes: any master must show this write when given its revision.
         if revision > 0 && value.is_multiple_of(READ_BACK_EVERY) {
             let master = rng.random_range(0..site.masters());
             read(&load, &process, master, ReadMode::Session, revision, &mut rng).await;
         }
 
-        drop(turn);
+        drop(permit);
         site.rest(&mut rng, 1..12).await;
     }
 }
 
-/// Reads all registers at one master and writes down what was there. Gives the revision of the
-/// answer.
+/// Reads all registers from one master and records the result in the history under the client name
+/// `process`. A session read requires at least the revision `at_least`, unless that is 0.
+///
+/// Returns the revision of the response, or 0 if the read failed.
 pub(super) async fn read(
     load: &Load,
     process: &str,
@@ -72,33 +84,36 @@ pub(super) async fn read(
         ReadMode::Session if at_least > 0 => format!("revision={at_least}"),
         ReadMode::Session | ReadMode::Local => String::new(),
     };
-    let begun = site.now();
+    let started_at = site.now();
 
     let mut client = site.client_of(master);
-    let answer = site.read(client.get::<Value>("/v1/config", &parameters)).await;
-    let (outcome, stale, values) = match &answer {
-        Some(answer) => {
-            (Outcome::Done(answer.revision.0), answer.stale_ms.is_some(), values(&answer.value))
-        }
+    let response = site.read(client.get::<Value>("/v1/config", &parameters)).await;
+    let (outcome, stale, values) = match &response {
+        Some(response) => (
+            Outcome::Done(response.revision.0),
+            response.stale_ms.is_some(),
+            values(&response.value),
+        ),
         None => (Outcome::Refused, false, BTreeMap::new()),
     };
 
-    site.record(process, Op::ReadRegisters { mode, at_least, stale, values }, outcome, begun);
-    if answer.is_none() {
+    site.record(process, Op::ReadRegisters { mode, at_least, stale, values }, outcome, started_at);
+    if response.is_none() {
         site.rest(rng, 40..80).await;
     }
 
-    answer.map_or(0, |answer| answer.revision.0)
+    response.map_or(0, |response| response.revision.0)
 }
 
-/// The registers in a master's settings.
+/// Extracts the value of each register from a master's `settings`, by name. A register that the
+/// workload has not written yet, so that it is at or below its base value, is reported as 0.
 pub fn values(settings: &Value) -> BTreeMap<String, u64> {
-    let value = |name: &str, first: u64| {
-        settings[name].as_u64().map(|value| if value > first { value } else { 0 })
+    let value = |name: &str, base: u64| {
+        settings[name].as_u64().map(|value| if value > base { value } else { 0 })
     };
     NAMES
         .iter()
-        .filter_map(|(name, first)| Some(((*name).to_owned(), value(name, *first)?)))
+        .filter_map(|(name, base)| Some(((*name).to_owned(), value(name, *base)?)))
         .collect()
 }
 
@@ -113,9 +128,9 @@ mod tests {
         let seen = values(&defaults);
         assert_eq!(seen.len(), NAMES.len(), "{seen:?}");
         assert!(seen.values().all(|value| *value == 0), "{seen:?}");
-        for (name, first) in NAMES {
-            let set = Settings::default().with(name, &(first + 7).into()).expect("it fits");
-            assert_eq!(values(&serde_json::to_value(set).expect("JSON"))[name], first + 7);
+        for (name, base) in NAMES {
+            let set = Settings::default().with(name, &(base + 7).into()).expect("it fits");
+            assert_eq!(values(&serde_json::to_value(set).expect("JSON"))[name], base + 7);
         }
     }
 }

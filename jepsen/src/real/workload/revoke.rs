@@ -1,5 +1,5 @@
-//! Revocation against authentication: a key is rejected and accepted, and proved to masters before,
-//! meanwhile and after.
+//! The revocation workload. Each client alternately accepts and rejects its own key, and
+//! authenticates with that key at random masters between the decisions.
 
 use super::phantom::Phantom;
 use super::{Load, keys, stream};
@@ -10,15 +10,17 @@ use saltern_history::Op;
 use saltern_wire::session::KeyStatus;
 use std::time::Duration;
 
-/// Clients, with a key each.
+/// The number of clients. Each has its own key.
 pub const CLIENTS: u64 = 3;
 
-/// Proofs after each decision.
+/// The range of the number of authentications after each key decision.
 const PROOFS: std::ops::Range<u32> = 2..5;
 
-/// How long a key may take to be known to a master.
+/// The time to keep trying to submit a new key to a master.
 const ENROL_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// Runs one client until the run stops. It submits the key of a fake minion, then alternately
+/// accepts and rejects the key and authenticates with it after each decision.
 pub(super) async fn run(load: Load, number: u64) {
     let site = &load.site;
     let mut rng = site.rng(stream::REVOKE + number);
@@ -27,9 +29,10 @@ pub(super) async fn run(load: Load, number: u64) {
         return;
     };
 
-    let end = site.now() + ENROL_TIMEOUT;
+    // The cluster must have the key before it can be accepted.
+    let deadline = site.now() + ENROL_TIMEOUT;
     while enrol(&load, &phantom, &mut rng).await.is_err() {
-        if site.now() > end || site.stop.is_cancelled() {
+        if site.now() > deadline || site.stop.is_cancelled() {
             return;
         }
         site.rest(&mut rng, 100..300).await;
@@ -37,37 +40,45 @@ pub(super) async fn run(load: Load, number: u64) {
 
     let mut decision = "accept";
     while !site.stop.is_cancelled() {
-        let turn = site.turn().await;
+        let permit = site.turn().await;
         keys::decide(&load, &process, &phantom.id, decision, &mut rng).await;
         for _ in 0..rng.random_range(PROOFS) {
             prove(&load, &process, &phantom, &mut rng).await;
         }
 
         decision = if decision == "accept" { "reject" } else { "accept" };
-        drop(turn);
+        drop(permit);
 
-        // A master lets one key attach so many times a second
+        // Stay below the masters' limit on attaches per key and second
         // (cluster/delivery/src/sessions/limits.rs).
         site.rest(&mut rng, 300..900).await;
     }
 }
 
+/// Submits the key of the fake minion `phantom` to a random master.
 async fn enrol(load: &Load, phantom: &Phantom, rng: &mut ChaCha8Rng) -> anyhow::Result<()> {
     let port = &load.ports[rng.random_range(0..load.ports.len())];
     load.phantoms.ask(phantom, port).await.map(drop)
 }
 
-/// Proves a key to a drawn master and writes down whether it was taken for accepted.
+/// Authenticates as the fake minion `phantom` at a random master. Records whether the master
+/// treated the key as accepted, and whether that master may have been cut off from a majority at
+/// the time.
 async fn prove(load: &Load, process: &str, phantom: &Phantom, rng: &mut ChaCha8Rng) {
     let site = &load.site;
     let number = rng.random_range(0..load.ports.len());
-    let begun = site.now();
-    let before = load.apart.is(number);
-    let standing = load.phantoms.ask(phantom, &load.ports[number]).await;
-    let apart = before || load.apart.is(number);
-    let accepted = matches!(standing, Ok(KeyStatus::Accepted { .. }));
-    let outcome = if standing.is_ok() { Outcome::Done(0) } else { Outcome::Refused };
+    let started_at = site.now();
+    let isolated_before = load.apart.is(number);
+    let status = load.phantoms.ask(phantom, &load.ports[number]).await;
+    let isolated = isolated_before || load.apart.is(number);
+    let accepted = matches!(status, Ok(KeyStatus::Accepted { .. }));
+    let outcome = if status.is_ok() { Outcome::Done(0) } else { Outcome::Refused };
     let minion = phantom.id.clone();
     let master = load.ports[number].master.clone();
-    site.record(process, Op::Authenticate { minion, master, apart, accepted }, outcome, begun);
+    site.record(
+        process,
+        Op::Authenticate { minion, master, apart: isolated, accepted },
+        outcome,
+        started_at,
+    );
 }

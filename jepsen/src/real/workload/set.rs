@@ -1,6 +1,6 @@
-//! A set of keys that only grows: each key is shown once by its own minion, and a master reports
-//! its status only when it is committed. A minion that got no answer asks again, so that the
-//! outcome is known.
+//! The grow-only set workload. Each element is a new key that its own fake minion submits. A master
+//! reports a key's status only after the key is committed. A minion that gets no response tries
+//! again, so that the outcome is known.
 
 use super::{Load, keys, stream};
 use crate::real::site::Outcome;
@@ -9,15 +9,18 @@ use rand::seq::IndexedRandom;
 use saltern_history::Op;
 use std::time::Duration;
 
-/// Clients that add.
+/// The number of clients that add keys.
 pub const CLIENTS: u64 = 2;
 
-/// Keys that one client adds at most: every read shows all of them.
+/// The maximum number of keys that one client adds. It is limited because every read returns all
+/// keys.
 const KEYS_MAX: u64 = 150;
 
-/// How long a key is shown in vain.
+/// The time to keep submitting a key before its outcome is recorded as unknown.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// Runs one client that adds up to [`KEYS_MAX`] new keys to the cluster, or fewer if the run stops
+/// first.
 pub(super) async fn run(load: Load, number: u64) {
     let site = &load.site;
     let mut rng = site.rng(stream::SET + number);
@@ -27,21 +30,22 @@ pub(super) async fn run(load: Load, number: u64) {
             return;
         }
 
-        let turn = site.turn().await;
+        let permit = site.turn().await;
         let Ok(phantom) = load.phantoms.make(&format!("{process}-{count}"), &mut rng) else {
             return;
         };
 
-        let begun = site.now();
+        // Submit the key to random masters until one reports its status, which proves the commit.
+        let started_at = site.now();
         let mut outcome = Outcome::Unknown;
         let mut master = String::new();
-        while site.now() < begun + RESOLVE_TIMEOUT {
-            let Some(port) = load.ports.choose(&mut rng) else { return };
-            master.clone_from(&port.master);
+        while site.now() < started_at + RESOLVE_TIMEOUT {
+            let Some(endpoint) = load.ports.choose(&mut rng) else { return };
+            master.clone_from(&endpoint.master);
 
-            match load.phantoms.ask(&phantom, port).await {
-                Ok(standing) => {
-                    tracing::trace!(?standing, "shown");
+            match load.phantoms.ask(&phantom, endpoint).await {
+                Ok(status) => {
+                    tracing::trace!(standing = ?status, "shown");
                     outcome = Outcome::Done(0);
                     break;
                 }
@@ -51,21 +55,21 @@ pub(super) async fn run(load: Load, number: u64) {
         }
 
         let minion = phantom.id.clone();
-        site.record(&process, Op::Enrol { minion, master }, outcome, begun);
-        drop(turn);
+        site.record(&process, Op::Enrol { minion, master }, outcome, started_at);
+        drop(permit);
         site.rest(&mut rng, 100..400).await;
     }
 }
 
-/// Looks at the whole set, here and there.
+/// Repeatedly reads all keys from random masters and records them, until the run stops.
 pub(super) async fn read(load: Load) {
     let site = &load.site;
     let mut rng = site.rng(stream::SET + CLIENTS);
     while !site.stop.is_cancelled() {
-        let turn = site.turn().await;
+        let permit = site.turn().await;
         let master = rng.random_range(0..site.masters());
         keys::read(&load, "set", master).await;
-        drop(turn);
+        drop(permit);
         site.rest(&mut rng, 200..600).await;
     }
 }

@@ -1,44 +1,47 @@
-//! Evidence that each workload did its job. Totals would hide a workload that fails completely: the
-//! writers of registers alone make nine operations of ten.
+//! Evidence that each workload made progress. Total counts would hide a workload that fails
+//! completely, because the register writers alone account for nine of ten operations.
 
 use super::Workload;
 use saltern_history::{Op, Operation};
 
 impl Workload {
-    /// Whether this line shows that the workload did its work: a write that was carried out, or a
-    /// job whose minions returned.
+    /// Returns whether this history record proves that the workload made progress, for example a
+    /// successful write or a job that a minion returned.
     fn is_shown_by(self, operation: &Operation) -> bool {
-        let by = |prefix: &str| operation.process.starts_with(prefix);
-        let shown = match (self, &operation.op) {
+        let from_client = |prefix: &str| operation.process.starts_with(prefix);
+        let is_relevant = match (self, &operation.op) {
             (Self::Registers, Op::SetRegister { .. })
             | (Self::Set, Op::Enrol { .. })
             | (Self::Mine, Op::MineSend { .. })
             | (Self::Pushes, Op::Push { .. })
             | (Self::Append, Op::Append { .. }) => true,
-            (Self::Reads, Op::ReadRegisters { .. }) => by("reads-") || by("session-"),
-            (Self::Keys, Op::Decide { changed, .. }) => *changed && by("keys"),
-            (Self::Revoke, Op::Authenticate { .. }) => by("revoke-"),
+            (Self::Reads, Op::ReadRegisters { .. }) => {
+                from_client("reads-") || from_client("session-")
+            }
+            (Self::Keys, Op::Decide { changed, .. }) => *changed && from_client("keys"),
+            (Self::Revoke, Op::Authenticate { .. }) => from_client("revoke-"),
             (Self::Events, Op::Stream { jobs, .. }) => !jobs.is_empty(),
             (Self::Jobs, op) => has_returned(op, "jobs-"),
             (Self::Starts, op) => has_returned(op, "starts-"),
             (Self::Storms, op) => has_returned(op, "storm-"),
             _ => false,
         };
-        shown && operation.ok
+        is_relevant && operation.ok
     }
 }
 
-/// A job of such a submission that a minion returned, as a master holds it at the end.
+/// Returns whether `op` is the final state of a job whose token starts with `prefix` and that at
+/// least one minion returned.
 fn has_returned(op: &Op, prefix: &str) -> bool {
     let Op::FinalJob { job: Some(job), .. } = op else { return false };
     job.token.starts_with(prefix) && job.returns.values().any(|(state, _)| state == "returned")
 }
 
-/// Those of `workloads` that a history shows nothing of.
+/// Returns the `workloads` for which `history` has no evidence of progress.
 pub fn missing(workloads: &[Workload], history: &[Operation]) -> Vec<Workload> {
-    let shown =
+    let has_evidence =
         |workload: Workload| history.iter().any(|operation| workload.is_shown_by(operation));
-    workloads.iter().copied().filter(|workload| !shown(*workload)).collect()
+    workloads.iter().copied().filter(|workload| !has_evidence(*workload)).collect()
 }
 
 #[cfg(test)]
@@ -47,10 +50,12 @@ mod tests {
     use saltern_history::{JobSeen, ReadMode};
     use std::collections::{BTreeMap, BTreeSet};
 
+    /// Returns a successful history record of `op` by the client `process`.
     fn at(process: &str, op: Op) -> Operation {
         Operation { process: process.into(), op, ok: true, revision: 1, begun_ns: 1, ended_ns: 2 }
     }
 
+    /// Returns the final record of a job with this `token`, whose only minion ended in `state`.
     fn job(token: &str, state: &str) -> Operation {
         let returns = BTreeMap::from([("a".to_owned(), (state.to_owned(), String::new()))]);
         let minions = BTreeSet::from(["a".to_owned()]);
@@ -59,10 +64,10 @@ mod tests {
         at("m1", Op::FinalJob { jid: "1".into(), job })
     }
 
-    /// One line for each workload.
+    /// Returns a history record for each of these workloads that proves its progress.
     fn shown() -> Vec<(Workload, Operation)> {
-        let a = || "a".to_owned();
-        let m = || "m1".to_owned();
+        let minion_id = || "a".to_owned();
+        let master_name = || "m1".to_owned();
 
         let registers = Op::ReadRegisters {
             mode: ReadMode::Local,
@@ -71,10 +76,16 @@ mod tests {
             values: BTreeMap::new(),
         };
 
-        let decided = Op::Decide { minion: a(), decision: "accept".into(), changed: true };
-        let proved = Op::Authenticate { minion: a(), master: m(), apart: false, accepted: false };
+        let decided = Op::Decide { minion: minion_id(), decision: "accept".into(), changed: true };
+        let authenticated = Op::Authenticate {
+            minion: minion_id(),
+            master: master_name(),
+            apart: false,
+            accepted: false,
+        };
         let appended = Op::Append { round: 1, element: 1, lists: BTreeSet::new(), jid: None };
-        let told = Op::Stream { master: m(), lagged: false, jobs: vec![(1, "1".into())] };
+        let streamed =
+            Op::Stream { master: master_name(), lagged: false, jobs: vec![(1, "1".into())] };
         vec![
             (
                 Workload::Registers,
@@ -82,13 +93,13 @@ mod tests {
             ),
             (Workload::Reads, at("reads-1", registers)),
             (Workload::Keys, at("keys", decided)),
-            (Workload::Set, at("set-1", Op::Enrol { minion: a(), master: m() })),
+            (Workload::Set, at("set-1", Op::Enrol { minion: minion_id(), master: master_name() })),
             (Workload::Jobs, job("jobs-1-1", "returned")),
             (Workload::Starts, job("starts-1-1", "returned")),
-            (Workload::Mine, at("mine", Op::MineSend { minion: a(), counter: 1 })),
+            (Workload::Mine, at("mine", Op::MineSend { minion: minion_id(), counter: 1 })),
             (Workload::Append, at("append-1", appended)),
-            (Workload::Events, at("events-1", told)),
-            (Workload::Revoke, at("revoke-1", proved)),
+            (Workload::Events, at("events-1", streamed)),
+            (Workload::Revoke, at("revoke-1", authenticated)),
             (Workload::Storms, job("storm-1-1", "returned")),
         ]
     }
@@ -99,12 +110,12 @@ mod tests {
         let history: Vec<Operation> = shown().into_iter().map(|(_, operation)| operation).collect();
         assert_eq!(missing(&all, &history), []);
 
-        for (place, workload) in all.iter().enumerate() {
+        for (index, workload) in all.iter().enumerate() {
             let mut without = history.clone();
-            without.remove(place);
+            without.remove(index);
             assert_eq!(missing(&all, &without), [*workload]);
             let mut refused = history.clone();
-            refused[place].ok = false;
+            refused[index].ok = false;
             assert_eq!(missing(&all, &refused), [*workload], "what was refused shows nothing");
         }
     }

@@ -1,6 +1,6 @@
-//! The oracle of starts: jobs for minions that are processes of their own, each of whose starts
-//! appends a line to a file. How often something ran is known from the disk, whatever masters and
-//! minions report. Some of the jobs run in batches, and record their ends too.
+//! The workload that counts job executions. Its jobs run on real minion processes and append a line
+//! to a marker file each time they start. The files show how often a job ran, whatever masters and
+//! minions report. Some jobs run in batches and also record when they finish.
 
 use super::{Load, jobs, stream};
 use crate::real::execution_log;
@@ -14,45 +14,49 @@ use saltern_wire::batch::{Batch, BatchSize};
 use std::collections::BTreeSet;
 use std::path::Path;
 
-/// How many clients.
+/// The number of clients that submit jobs.
 pub const CLIENTS: u64 = 2;
 
-/// Sizes of what a job returns, in bytes. The largest travels in several parts.
+/// The sizes of a job's output, in bytes. The largest return is sent in several parts.
 const SIZES: [usize; 8] = [0, 0, 40, 200, 1_000, 4_000, 60_000, 300_000];
 
-/// How long a job takes after it has left its mark, in seconds: some are under way when their
-/// minion is struck.
+/// The times for which a job sleeps after it has recorded its start, in seconds. The sleep means
+/// that some jobs are still running when a fault hits their minion.
 const TAKES: [&str; 4] = ["0", "0", "0.2", "0.6"];
 
-/// The master list of a run that holds an [`execution_log`] for each batched job, named
-/// `TOKEN.SIZE`.
+/// The subdirectory of the run that holds an [`execution_log`] for each batched job. The file is
+/// named after the job's token and batch size, `TOKEN.SIZE`.
 pub const BATCH_LOGS: &str = "batches";
 
-/// The size of a batch. A job has at most two minions, so only a batch of one holds a minion back.
+/// The batch size of batched jobs. A job has at most two minions, so only a batch size of one makes
+/// a minion wait.
 const BATCH_SIZE: u32 = 1;
 
+/// Runs one client until the run stops. Each operation submits a job to one or two minion processes
+/// and sometimes waits for the returns. Most jobs record each of their starts on disk.
 pub(super) async fn run(load: Load, number: u64) {
     let site = &load.site;
     let mut rng = site.rng(stream::STARTS + number);
     let process = format!("starts-{}", number + 1);
     let mut count = 0;
     while !site.stop.is_cancelled() && !load.workers.is_empty() {
-        let turn = site.turn().await;
+        let permit = site.turn().await;
         count += 1;
         let token = format!("{process}-{count}");
-        let wanted = rng.random_range(1..=2.min(load.workers.len()));
-        let minions: BTreeSet<String> = load.workers.sample(&mut rng, wanted).cloned().collect();
+        let minion_count = rng.random_range(1..=2.min(load.workers.len()));
+        let minions: BTreeSet<String> =
+            load.workers.sample(&mut rng, minion_count).cloned().collect();
         let size = SIZES.choose(&mut rng).copied().unwrap_or_default();
-        let takes = TAKES.choose(&mut rng).copied().unwrap_or("0");
+        let sleep_seconds = TAKES.choose(&mut rng).copied().unwrap_or("0");
 
-        // A job that changes nothing is run again after a crash, instead of being reported as
-        // interrupted.
+        // Some jobs are pure (free of side effects). After a crash, a pure job is run again instead
+        // of being reported as interrupted.
         let pure = rng.random_bool(0.2);
         let batched = minions.len() > 1 && rng.random_bool(0.5);
-        let (mut job, returns) = if pure {
+        let (mut job, expected_output) = if pure {
             (jobs::of("test.echo", token.clone(), &minions), token.clone())
         } else {
-            let job = script(&site.dir, &token, size, takes, batched, &minions);
+            let job = script(&site.dir, &token, size, sleep_seconds, batched, &minions);
             (job, format!("{token} {}", "x".repeat(size)))
         };
 
@@ -62,36 +66,39 @@ pub(super) async fn run(load: Load, number: u64) {
             failhard: false,
         });
 
-        let asked = JobAsked {
+        let expected_job = JobAsked {
             pure,
             minions,
-            expect: digest(&Value::String(returns)),
+            expect: digest(&Value::String(expected_output)),
             ttl_ms: jobs::TTL_MS,
         };
 
-        if let Some(jid) = jobs::submit(&load, &process, &token, &job, asked, &mut rng).await {
+        if let Some(jid) = jobs::submit(&load, &process, &token, &job, expected_job, &mut rng).await
+        {
             load.recent.add(jid);
             if rng.random_bool(0.3) {
                 jobs::wait(&load, &process, jid, &mut rng).await;
             }
         }
 
-        drop(turn);
+        drop(permit);
         site.rest(&mut rng, 150..500).await;
     }
 }
 
-/// A job that leaves its mark and returns its token with some filling.
+/// Builds a `cmd.run` job that appends a line to its marker file in `dir`, sleeps, and prints
+/// `token` followed by `size` filler bytes. A `batched` job also logs the start and end of its
+/// sleep.
 fn script(
     dir: &Path,
     token: &str,
     size: usize,
-    takes: &str,
+    sleep_seconds: &str,
     batched: bool,
     minions: &BTreeSet<String>,
 ) -> Submit {
-    let mark = format!("'{}'/{token}.${MEMBER_VARIABLE}", dir.join("marks").display());
-    let mut work = format!("sleep {takes}");
+    let marker_file = format!("'{}'/{token}.${MEMBER_VARIABLE}", dir.join("marks").display());
+    let mut work = format!("sleep {sleep_seconds}");
     if batched {
         work = execution_log::record(
             &dir.join(BATCH_LOGS).join(format!("{token}.{BATCH_SIZE}")),
@@ -99,11 +106,11 @@ fn script(
         );
     }
 
-    let text = format!(
-        ": {token}; echo $$ >>{mark}; {work}; printf '{token} '; \
+    let command_line = format!(
+        ": {token}; echo $$ >>{marker_file}; {work}; printf '{token} '; \
          head -c {size} /dev/zero | tr '\\0' x"
     );
-    jobs::of("cmd.run", text, minions)
+    jobs::of("cmd.run", command_line, minions)
 }
 
 #[cfg(test)]

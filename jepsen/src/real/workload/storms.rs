@@ -1,4 +1,5 @@
-//! Bursts: many jobs for the whole swarm at one moment, while everything else goes on.
+//! The job burst workload: many jobs for the whole swarm are submitted at once, while the other
+//! workloads continue.
 
 use super::{Load, jobs, stream};
 use futures::future::join_all;
@@ -6,29 +7,30 @@ use saltern_history::{JobAsked, digest};
 use saltern_wire::Value;
 use std::collections::BTreeSet;
 
-/// Jobs of one burst.
+/// The number of jobs in one burst.
 const JOBS: u32 = 12;
 
+/// Submits a burst of concurrent jobs to all swarm minions every few seconds, until the run stops.
 pub(super) async fn run(load: Load) {
     let site = &load.site;
     let mut rng = site.rng(stream::STORMS);
-    let all: BTreeSet<String> = load.swarm.iter().cloned().collect();
+    let minions: BTreeSet<String> = load.swarm.iter().cloned().collect();
     let mut burst = 0;
-    while !site.stop.is_cancelled() && !all.is_empty() {
-        let turn = site.turn().await;
+    while !site.stop.is_cancelled() && !minions.is_empty() {
+        let permit = site.turn().await;
         burst += 1;
 
         let submissions = (1..=JOBS).map(|number| {
             let load = load.clone();
-            let all = all.clone();
+            let minions = minions.clone();
             async move {
                 let mut rng = load.site.rng(stream::STORMS + u64::from(burst * JOBS + number));
                 let token = format!("storm-{burst}-{number}");
-                let job = jobs::of("test.echo", token.clone(), &all);
+                let job = jobs::of("test.echo", token.clone(), &minions);
                 let expect = digest(&Value::String(token.clone()));
-                let asked = JobAsked { pure: true, minions: all, expect, ttl_ms: jobs::TTL_MS };
+                let expected_job = JobAsked { pure: true, minions, expect, ttl_ms: jobs::TTL_MS };
                 if let Some(jid) =
-                    jobs::submit(&load, "storms", &token, &job, asked, &mut rng).await
+                    jobs::submit(&load, "storms", &token, &job, expected_job, &mut rng).await
                 {
                     load.recent.add(jid);
                 }
@@ -36,7 +38,7 @@ pub(super) async fn run(load: Load) {
         });
 
         join_all(submissions).await;
-        drop(turn);
+        drop(permit);
         site.rest(&mut rng, 1_500..3_500).await;
     }
 }

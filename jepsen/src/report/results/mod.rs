@@ -1,11 +1,13 @@
-//! Many runs in figures: one line of JSON a run, and the tables that they come to.
+//! Aggregates the results of a test campaign. Each run is summarized as one line of JSON, and the
+//! lines are combined into Markdown tables.
 //!
-//! A run's line is what `saltern-jepsen real` printed, with what judging its history again adds
-//! under `judged`: gaps as lists, so that percentiles are taken over all runs and never of
-//! percentiles.
+//! A run's line is the JSON that `saltern-jepsen real` printed, plus the result of checking its
+//! history again under the key `judged`. That result holds the availability gaps as raw lists, so
+//! that percentiles are computed over all runs and never from other percentiles.
 //!
-//! **It refuses** to add up what it does not know: a run without a verdict, or one whose verdicts
-//! differ, counts as unknown, and a log without its last line as broken.
+//! Missing information never counts as success. A run without a verdict counts as unknown. So does
+//! a run whose two verdicts differ, unless one of them is a failure. A simulation log without its
+//! final line counts as a failure.
 
 use super::limits::{Figures, Limit, limits};
 use crate::check::availability::{Availability, measure};
@@ -19,25 +21,31 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::Path;
 
-/// Violations in a line; the rest are counted.
+/// The maximum number of violations that a run's summary line spells out. The rest are only
+/// counted.
 const NAMED_MAX: usize = 20;
 
-/// Letters of a violation in a table.
+/// The maximum number of characters of a violation that a table cell shows.
 const LETTERS_MAX: usize = 160;
 
-/// What judging a history says.
+/// The result of checking the history of one run again, as stored in the run's summary line.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 struct Judged {
     verdict: String,
     violations: usize,
+    /// The descriptions of the first violations.
     first: Vec<String>,
+    /// The number of client operations.
     operations: u64,
+    /// The number of client operations that succeeded.
     carried_out: u64,
-    /// Faults by kind: made, observed.
+    /// For each kind of fault, the number of times that it was injected and that its effect was
+    /// observed.
     faults: BTreeMap<String, [u64; 2]>,
     availability: Availability,
 }
 
+/// Returns the name of `verdict` in summary lines and tables.
 fn word(verdict: Verdict) -> &'static str {
     match verdict {
         Verdict::Pass => "pass",
@@ -46,19 +54,20 @@ fn word(verdict: Verdict) -> &'static str {
     }
 }
 
-/// A run in one line.
-pub fn summary(said: &Value, operations: &[Operation], violations: &[Violation]) -> String {
+/// Returns the one-line JSON summary of a run. It is `run_output`, the JSON that the run printed,
+/// with statistics from its history and its violations added under the key `judged`.
+pub fn summary(run_output: &Value, operations: &[Operation], violations: &[Violation]) -> String {
     let mut faults: BTreeMap<String, [u64; 2]> = BTreeMap::new();
-    let mut all = 0;
-    let mut carried_out = 0;
+    let mut total = 0;
+    let mut succeeded = 0;
     for operation in operations {
         if let Op::Strike { strike, .. } = &operation.op {
             let counts = faults.entry(crate::check::availability::kind(strike)).or_default();
             counts[0] += 1;
             counts[1] += u64::from(operation.ok);
         } else if operation.op.is_of_a_client() {
-            all += 1;
-            carried_out += u64::from(operation.ok);
+            total += 1;
+            succeeded += u64::from(operation.ok);
         }
     }
 
@@ -66,58 +75,66 @@ pub fn summary(said: &Value, operations: &[Operation], violations: &[Violation])
         verdict: word(Verdict::of(violations)).into(),
         violations: violations.len(),
         first: violations.iter().take(NAMED_MAX).map(ToString::to_string).collect(),
-        operations: all,
-        carried_out,
+        operations: total,
+        carried_out: succeeded,
         faults,
         availability: measure(operations),
     };
 
-    let mut line = said.as_object().cloned().unwrap_or_default();
+    let mut line = run_output.as_object().cloned().unwrap_or_default();
     line.insert("judged".into(), json!(judged));
     Value::Object(line).to_string()
 }
 
-fn text<'a>(said: &'a Value, name: &str) -> Option<&'a str> {
-    said.get(name).and_then(Value::as_str)
+/// Returns the string field `name` of a run's JSON output, if it has one.
+fn text<'a>(run_output: &'a Value, name: &str) -> Option<&'a str> {
+    run_output.get(name).and_then(Value::as_str)
 }
 
-fn number(said: &Value, name: &str) -> u64 {
-    said.get(name).and_then(Value::as_u64).unwrap_or_default()
+/// Returns the numeric field `name` of a run's JSON output, or 0 if it has none.
+fn number(run_output: &Value, name: &str) -> u64 {
+    run_output.get(name).and_then(Value::as_u64).unwrap_or_default()
 }
 
-/// The title of a run's page.
-pub fn title(said: &Value) -> String {
-    match (text(said, "mix"), text(said, "planted")) {
+/// Returns the title of a run's HTML report, given the JSON that the run printed.
+pub fn title(run_output: &Value) -> String {
+    match (text(run_output, "mix"), text(run_output, "planted")) {
         (Some(mix), Some(planted)) => format!("real: {mix}, planted {planted}"),
         (Some(mix), None) => format!("real: {mix}"),
         (None, _) => "a history".into(),
     }
 }
 
-/// The command that runs the same again.
-pub fn replay(said: &Value, history: &Path) -> String {
+/// Returns the command that repeats a run. If the run's JSON output names none, returns the command
+/// that checks the `history` file again.
+pub fn replay(run_output: &Value, history: &Path) -> String {
     let judge = || format!("saltern-jepsen judge {}", history.display());
-    text(said, "replay").map_or_else(judge, str::to_owned)
+    text(run_output, "replay").map_or_else(judge, str::to_owned)
 }
 
-/// Lines for the head of a page.
-pub fn facts(said: &Value) -> Vec<(String, String)> {
+/// Returns the names and values that are shown at the top of a run's HTML report, such as the seed.
+/// Fields that the run's JSON output lacks are left out.
+pub fn facts(run_output: &Value) -> Vec<(String, String)> {
     let shown = ["seed", "seconds", "masters", "power", "failovers", "power_cycles", "verdict"];
     let fact = |name: &str| {
-        let value = said.get(name).filter(|value| !value.is_null())?;
+        let value = run_output.get(name).filter(|value| !value.is_null())?;
         let value = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
         Some((name.replace('_', " "), value))
     };
     shown.iter().filter_map(|name| fact(name)).collect()
 }
 
-/// One run of a mix.
+/// The result of one run of a test mix on real processes.
 #[derive(Debug, Clone)]
 struct Row {
     mix: String,
+    /// The deliberate bug that was switched on in this run, if any.
     planted: Option<String>,
+    /// The combined verdict of the run and of the second check: `pass`, `fail` or `unknown`.
     verdict: String,
+    /// The run's whole JSON summary line.
     line: Value,
+    /// The result of checking the run's history again, if the line has one.
     judged: Option<Judged>,
 }
 
@@ -127,70 +144,87 @@ impl Row {
     }
 }
 
-/// Everything that a campaign came to.
+/// The collected results of a test campaign: runs on real processes, simulation seeds and planted
+/// (deliberate) bugs. It is displayed as Markdown tables.
 #[derive(Debug, Clone, Default)]
 pub struct Results {
+    /// The runs on real processes.
     runs: Vec<Row>,
+    /// The reason for each run that was skipped.
     skipped: Vec<String>,
-    /// Seeds of the simulation: operations, simulated seconds, violations. One that did not come to
-    /// its end broke something.
+    /// The `[operations, simulated seconds, violations]` of each simulation seed. A seed that did
+    /// not finish counts as one violation.
     seeds: BTreeMap<u64, [u64; 3]>,
-    /// Logs of the simulation that end before their last line: the remaining seeds have no result.
+    /// The number of simulation logs that lack their final line, so that their remaining seeds have
+    /// no result.
     unfinished: u64,
-    /// Rows about bugs that were planted in the simulation, by bug, and whether it was caught.
+    /// For each bug that was planted in the simulation, its Markdown table row and whether it was
+    /// caught.
     hunted: BTreeMap<String, (String, bool)>,
 }
 
 impl Results {
-    /// Adds the line of a run.
+    /// Adds the one-line JSON summary of a run on real processes.
+    ///
+    /// Fails if the line is not JSON, or if its `judged` field is malformed.
     pub fn add_run(&mut self, line: &str) -> Result<(), serde_json::Error> {
         let line: Value = serde_json::from_str(line)?;
-        if let Some(cause) = text(&line, "skipped_run") {
-            self.skipped.push(cause.to_owned());
+        if let Some(reason) = text(&line, "skipped_run") {
+            self.skipped.push(reason.to_owned());
             return Ok(());
         }
 
         let judged: Option<Judged> =
             line.get("judged").map(|judged| serde_json::from_value(judged.clone())).transpose()?;
+
+        // Combine the run's own verdict with that of the second check. If they differ, the result
+        // is a failure if either is one, and otherwise unknown.
         let verdicts: BTreeSet<&str> = text(&line, "verdict")
             .into_iter()
             .chain(judged.as_ref().map(|judged| judged.verdict.as_str()))
             .collect();
         let verdict = match verdicts.into_iter().collect::<Vec<_>>().as_slice() {
-            [one] => (*one).to_owned(),
-            some if some.contains(&"fail") => "fail".into(),
+            [agreed] => (*agreed).to_owned(),
+            differing if differing.contains(&"fail") => "fail".into(),
             _ => "unknown".into(),
         };
+
         let mix = text(&line, "mix").unwrap_or("?").to_owned();
         let planted = text(&line, "planted").map(str::to_owned);
         self.runs.push(Row { mix, planted, verdict, line, judged });
         Ok(())
     }
 
-    /// Adds what `saltern-sim run` printed: a line a seed, and one at the end that says how many
-    /// there were.
+    /// Adds the output of `saltern-sim run`, which has one line for each seed and a final line with
+    /// the number of seeds.
     pub fn add_simulation(&mut self, log: &str) {
-        let is_last =
+        let is_final_line =
             |line: &str| line.contains(" seeds, ") && line.ends_with("of them broke something");
-        self.unfinished += u64::from(!log.lines().any(is_last));
+        self.unfinished += u64::from(!log.lines().any(is_final_line));
 
+        // A line looks like "seed 4: 30 operations in 40 simulated seconds, 0 violations".
         for line in log.lines() {
             let Some(rest) = line.strip_prefix("seed ") else { continue };
             let digits = rest.find(|c: char| !c.is_ascii_digit()).unwrap_or(rest.len());
             let Ok(seed) = rest[..digits].parse() else { continue };
+
+            // Each figure is the number before a keyword. A seed that did not finish has no
+            // violation count, and counts as one violation.
             let words: Vec<&str> =
                 rest.split([' ', ',', ':']).filter(|word| !word.is_empty()).collect();
-            let before = |word: &str| {
-                let place = words.iter().position(|found| *found == word)?;
-                words.get(place.checked_sub(1)?)?.parse::<u64>().ok()
+            let number_before = |word: &str| {
+                let index = words.iter().position(|found| *found == word)?;
+                words.get(index.checked_sub(1)?)?.parse::<u64>().ok()
             };
-            let operations = before("operations").unwrap_or_default();
-            let seconds = before("simulated").unwrap_or_default();
-            self.seeds.insert(seed, [operations, seconds, before("violations").unwrap_or(1)]);
+            let operations = number_before("operations").unwrap_or_default();
+            let seconds = number_before("simulated").unwrap_or_default();
+            self.seeds
+                .insert(seed, [operations, seconds, number_before("violations").unwrap_or(1)]);
         }
     }
 
-    /// Adds what `saltern-sim planted` printed: a row a bug.
+    /// Adds the output of `saltern-sim planted`, which has one Markdown table row for each planted
+    /// (deliberate) bug.
     pub fn add_planted(&mut self, log: &str) {
         for line in log.lines() {
             let name = line.strip_prefix("| planted: ").and_then(|rest| rest.split_once(" |"));
@@ -201,71 +235,84 @@ impl Results {
         }
     }
 
+    /// Returns the runs in which no bug was planted.
     fn honest(&self) -> impl Iterator<Item = &Row> {
         self.runs.iter().filter(|row| row.planted.is_none())
     }
 
-    /// Whether nothing was broken, and everything was shown that a campaign has to show.
+    /// Returns whether the campaign passes: nothing failed, and every acceptance criterion is met.
     pub fn holds(&self) -> bool {
         self.is_unbroken() && limits(&self.figures()).iter().all(Limit::is_kept)
     }
 
-    /// Whether there were runs, none was skipped, every one that was not planted passed, and every
-    /// planted bug was found.
+    /// Returns whether the campaign has no failures, regardless of its acceptance criteria.
+    ///
+    /// That requires at least one run or seed, no skipped run, and a pass for every seed and every
+    /// run without a planted bug. Every planted bug that was tried must have been caught.
     pub fn is_unbroken(&self) -> bool {
-        let seeds =
+        let seeds_passed =
             self.unfinished == 0 && self.seeds.values().all(|[_, _, violations]| *violations == 0);
-        let real = self.planted();
-        let hunted = self
+
+        // A planted bug must be caught by the simulation or on real processes.
+        let real_bugs = self.planted();
+        let simulated_bugs_covered = self
             .hunted
             .iter()
-            .all(|(name, (_, caught))| *caught || real.contains_key(name.as_str()));
-        let found =
-            hunted && real.iter().all(|(name, row)| row.is_some() || self.is_hunted_down(name));
-        let any = !self.runs.is_empty() || !self.seeds.is_empty();
-        any && self.skipped.is_empty()
-            && seeds
-            && found
+            .all(|(name, (_, caught))| *caught || real_bugs.contains_key(name.as_str()));
+        let real_bugs_caught =
+            real_bugs.iter().all(|(name, row)| row.is_some() || self.is_hunted_down(name));
+
+        let anything_ran = !self.runs.is_empty() || !self.seeds.is_empty();
+        anything_ran
+            && self.skipped.is_empty()
+            && seeds_passed
+            && simulated_bugs_covered
+            && real_bugs_caught
             && self.honest().all(|row| row.verdict == "pass")
     }
 
-    /// The figures that there are limits for: the one place that says what is held against them.
+    /// Returns the measurements that are compared with the campaign's acceptance criteria. This is
+    /// the only place that selects them.
     fn figures(&self) -> Figures {
         let availability = self.availability();
         let sum = |name: &str| self.honest().map(|row| number(&row.line, name)).sum::<u64>();
 
-        let mixes = |power| -> BTreeSet<&str> {
+        let mixes_by_power_loss = |power| -> BTreeSet<&str> {
             self.honest()
                 .filter(|row| row.has_power_loss() == power)
                 .map(|row| row.mix.as_str())
                 .collect()
         };
 
-        let real = self.planted();
-        let is_caught =
-            |name: &str| self.is_hunted_down(name) || real.get(name).is_some_and(Option::is_some);
+        let real_bugs = self.planted();
+        let is_caught = |name: &str| {
+            self.is_hunted_down(name) || real_bugs.get(name).is_some_and(Option::is_some)
+        };
         Figures {
             seeds: self.seeds.len() as u64,
             operations: sum("operations"),
             failovers: availability.failover_gaps_ms.len() as u64,
             power_cycles: sum("power_cycles"),
-            mixes: mixes(true).intersection(&mixes(false)).count() as u64,
+            mixes: mixes_by_power_loss(true).intersection(&mixes_by_power_loss(false)).count()
+                as u64,
             planted: [
                 ALL.iter().filter(|(_, name)| is_caught(name)).count() as u64,
                 ALL.len() as u64,
             ],
-            // Of all faults only the death of one process counts: a slow or distant master may stay
-            // in use for longer.
+            // Only the gaps after the kill of a single process have limits. A slow or distant
+            // master may stay in use for longer.
             leader_kills_ms: availability.leader_killed_write_gaps_ms,
             minions_ms: availability.master_killed_minion_gaps_ms,
             whole_cluster_ms: availability.whole_cluster_ms,
         }
     }
 
+    /// Returns whether the simulation caught the planted bug `name`.
     fn is_hunted_down(&self, name: &str) -> bool {
         self.hunted.get(name).is_some_and(|(_, caught)| *caught)
     }
 
+    /// Returns the availability gaps of all runs without a planted bug, merged.
     fn availability(&self) -> Availability {
         let mut all = Availability::default();
         for judged in self.honest().filter_map(|row| row.judged.as_ref()) {
@@ -274,7 +321,8 @@ impl Results {
         all
     }
 
-    /// For each planted bug the run that found it soonest, if any did.
+    /// Returns, for each bug that was planted in runs on real processes, the run that caught it
+    /// fastest. The value is `None` if no run caught the bug.
     fn planted(&self) -> BTreeMap<&str, Option<&Row>> {
         let mut planted: BTreeMap<&str, Option<&Row>> = BTreeMap::new();
         let took = |row: &Row| row.line.get("took_s").and_then(Value::as_f64).unwrap_or(f64::MAX);
@@ -288,13 +336,14 @@ impl Results {
         planted
     }
 
+    /// Writes the table of totals: runs, operations, leader changes, power failures and seeds.
     fn volumes(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let sum = |name: &str| self.honest().map(|row| number(&row.line, name)).sum::<u64>();
-        let struck = self
+        let forced_failovers = self
             .honest()
             .filter_map(|row| row.judged.as_ref())
             .map(|judged| judged.availability.failover_gaps_ms.len());
-        let struck = struck.sum::<usize>();
+        let forced_failovers = forced_failovers.sum::<usize>();
         writeln!(f, "| volume | |\n|---|---:|")?;
         writeln!(f, "| runs on real processes | {} |", self.honest().count())?;
         writeln!(f, "| seconds under load | {} |", sum("seconds"))?;
@@ -308,16 +357,19 @@ impl Results {
 
         writeln!(
             f,
-            "| changes of the leader, of which its leader was struck | {}, {struck} |",
+            "| changes of the leader, of which its leader was struck | {}, {forced_failovers} |",
             sum("failovers")
         )?;
         writeln!(f, "| power cycles of a disk | {} |", sum("power_cycles"))?;
-        let of_seeds = |place: usize| self.seeds.values().map(|seed| seed[place]).sum::<u64>();
+
+        // The columns of a seed are operations, simulated seconds and violations.
+        let seed_total = |column: usize| self.seeds.values().map(|seed| seed[column]).sum::<u64>();
         writeln!(f, "| simulated seeds | {} |", self.seeds.len())?;
-        writeln!(f, "| simulated operations, seconds | {}, {} |", of_seeds(0), of_seeds(1))?;
-        writeln!(f, "| violations in simulations | {} |", of_seeds(2))
+        writeln!(f, "| simulated operations, seconds | {}, {} |", seed_total(0), seed_total(1))?;
+        writeln!(f, "| violations in simulations | {} |", seed_total(2))
     }
 
+    /// Writes the table with one row for each run without a planted bug.
     fn mixes(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(
             f,
@@ -327,31 +379,34 @@ impl Results {
         writeln!(f, "|---|---|---:|---:|---:|---:|---:|---|")?;
 
         for row in self.honest() {
-            let of = |name: &str| number(&row.line, name);
+            let field = |name: &str| number(&row.line, name);
             let power = if row.has_power_loss() { "with" } else { "without" };
             let mix = &row.mix;
             let verdict = &row.verdict;
 
-            let seed = of("seed");
-            let operations = of("operations");
-            let done = of("carried_out");
+            let seed = field("seed");
+            let operations = field("operations");
+            let succeeded = field("carried_out");
             writeln!(
                 f,
-                "| {mix} | {power} | {seed} | {operations} | {done} | {} | {} | {verdict} |",
-                of("failovers"),
-                of("power_cycles")
+                "| {mix} | {power} | {seed} | {operations} | {succeeded} | {} | {} | {verdict} |",
+                field("failovers"),
+                field("power_cycles")
             )?;
         }
 
         Ok(())
     }
 
+    /// Writes the table of fault kinds, with how often each was injected and observed and the gaps
+    /// in availability that it caused.
     fn faults(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut faults: BTreeMap<&str, [u64; 2]> = BTreeMap::new();
         for judged in self.honest().filter_map(|row| row.judged.as_ref()) {
-            for (kind, [made, seen]) in &judged.faults {
+            for (kind, [injected, observed]) in &judged.faults {
                 let counts = faults.entry(kind).or_default();
-                (counts[0], counts[1]) = (counts[0] + made, counts[1] + seen);
+                counts[0] += injected;
+                counts[1] += observed;
             }
         }
 
@@ -363,18 +418,19 @@ impl Results {
         )?;
         writeln!(f, "|---|---:|---:|---:|---:|")?;
 
-        for (kind, [made, seen]) in faults {
+        for (kind, [injected, observed]) in faults {
             let gap = |gaps: &BTreeMap<String, Vec<u64>>| {
                 cell(gaps.get(kind).and_then(|gaps| Spread::of(gaps)))
             };
             let writes = gap(&availability.write_gaps_ms);
             let minions = gap(&availability.minion_gaps_ms);
-            writeln!(f, "| {kind} | {made} | {seen} | {writes} | {minions} |")?;
+            writeln!(f, "| {kind} | {injected} | {observed} | {writes} | {minions} |")?;
         }
 
         Ok(())
     }
 
+    /// Writes the table of acceptance criteria, followed by notes on missing results.
     fn limits(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let limits = limits(&self.figures());
         writeln!(f, "| what | asked | measured | kept |\n|---|---|---|---|")?;
@@ -400,10 +456,11 @@ impl Results {
         Ok(())
     }
 
+    /// Writes the table of availability gaps over all kinds of faults.
     fn gaps(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let availability = self.availability();
         let minions: Vec<u64> = availability.minion_gaps_ms.values().flatten().copied().collect();
-        let left: u64 = availability.minions_left.values().sum();
+        let never_reattached: u64 = availability.minions_left.values().sum();
         writeln!(
             f,
             "| gap | measured | p50 | p90 | p99 | longest |\n|---|---:|---:|---:|---:|---:|"
@@ -422,32 +479,36 @@ impl Results {
         writeln!(
             f,
             "\nMinions that were struck with their master and worked through none until the end: \
-             {left}."
+             {never_reattached}."
         )
     }
 
+    /// Writes the table of planted bugs, first those of the simulation and then those on real
+    /// processes.
     fn bugs(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "| planted | caught by | after |\n|---|---|---|")?;
         for (row, _) in self.hunted.values() {
             writeln!(f, "{row}")?;
         }
 
-        for (name, found) in self.planted() {
-            let Some(row) = found else {
+        for (name, catching_run) in self.planted() {
+            let Some(row) = catching_run else {
                 writeln!(f, "| planted: {name} | not caught on real processes | – |")?;
                 continue;
             };
 
+            // Show the first violation of the run, shortened and without `|`, which would end the
+            // cell.
             let took = row.line.get("took_s").and_then(Value::as_f64).unwrap_or_default();
-            let first =
+            let violation =
                 row.line.get("first_violations").and_then(|all| all.get(0)).and_then(Value::as_str);
-            let first: String =
-                first.unwrap_or_default().replace('|', "/").chars().take(LETTERS_MAX).collect();
+            let violation: String =
+                violation.unwrap_or_default().replace('|', "/").chars().take(LETTERS_MAX).collect();
             let mix = &row.mix;
             let seed = number(&row.line, "seed");
             writeln!(
                 f,
-                "| planted: {name} | caught by real, mix `{mix}`, seed {seed}: {first} | \
+                "| planted: {name} | caught by real, mix `{mix}`, seed {seed}: {violation} | \
                  after {took:.0} s |"
             )?;
         }
@@ -456,6 +517,7 @@ impl Results {
     }
 }
 
+/// Formats the median, 99th percentile and maximum of some gaps as a table cell.
 fn cell(spread: Option<Spread>) -> String {
     spread.map_or("–".into(), |Spread { p50, p99, max, .. }| format!("{p50} / {p99} / {max} ms"))
 }

@@ -1,10 +1,13 @@
-//! Campaigns in a few lines each: what adds up, what is no pass, and what a whole one has to show.
+//! Tests of campaign results: how runs add up, which results are not a pass, and what a complete
+//! campaign must contain.
 
 use super::*;
 
+/// A complete simulation log with one passing seed.
 const GOOD: &str = "seed 4: 1 operations in 1 simulated seconds, 0 violations\n\
                     1 seeds, 0 of them broke something\n";
 
+/// Returns the history record of a kill of master `m1`.
 fn strike(begun_ns: u64) -> Operation {
     let victims = BTreeSet::from(["m1".to_owned()]);
     let op = Op::Strike { strike: "kill m1".into(), victims };
@@ -18,6 +21,7 @@ fn strike(begun_ns: u64) -> Operation {
     }
 }
 
+/// Returns a successful register write at `at_ms`.
 fn write(at_ms: u64) -> Operation {
     let op = Op::SetRegister { register: "r".into(), value: at_ms };
     let begun_ns = at_ms * 1_000_000;
@@ -31,15 +35,20 @@ fn write(at_ms: u64) -> Operation {
     }
 }
 
+/// Returns the JSON that a run of `mix` prints, with fixed figures.
 fn said(mix: &str, planted: Option<&str>, verdict: &str) -> Value {
-    json!({ "mix": mix, "seed": 7, "seconds": 90, "power": true, "planted": planted, "verdict": verdict,
-        "operations": 3, "carried_out": 2, "failovers": 1, "power_cycles": 4, "took_s": 12.4,
-        "first_violations": ["a | b"] })
+    json!({
+        "mix": mix, "seed": 7, "seconds": 90, "power": true, "planted": planted,
+        "verdict": verdict, "operations": 3, "carried_out": 2, "failovers": 1,
+        "power_cycles": 4, "took_s": 12.4, "first_violations": ["a | b"]
+    })
 }
 
 #[test]
 fn runs_add_up_and_percentiles_are_taken_over_all_of_them() {
     let mut results = Results::default();
+
+    // Two runs, each with one kill that is followed by a gap in writes.
     for gap in [100, 300] {
         let history = [write(10), strike(10_000_000), write(10 + gap), write(11 + gap)];
         let line = summary(&said("kills", None, "pass"), &history, &[]);
@@ -58,7 +67,7 @@ fn runs_add_up_and_percentiles_are_taken_over_all_of_them() {
     assert!(results.is_unbroken());
 
     let text = results.to_string();
-    for wanted in [
+    for expected_row in [
         "| runs on real processes | 2 |",
         "| operations, of which carried out | 6, 4 |",
         "| power cycles of a disk | 8 |",
@@ -67,7 +76,7 @@ fn runs_add_up_and_percentiles_are_taken_over_all_of_them() {
         "| kills | with | 7 | 3 | 2 | 1 | 4 | pass |",
         "| kill | 2 | 2 | 100 / 300 / 300 ms | – |",
     ] {
-        assert!(text.contains(wanted), "{wanted} in {text}");
+        assert!(text.contains(expected_row), "{expected_row} in {text}");
     }
 }
 
@@ -133,8 +142,8 @@ fn a_log_that_ends_early_is_no_good_log() {
     assert!(results.to_string().contains("end before their last line: 1."), "{results}");
 }
 
-/// Twenty leaders die a second after each other, and all masters lose their power at last. A client
-/// writes ten times a second.
+/// Returns a one-minute history in which 20 leaders are killed at intervals of a second, and later
+/// all masters lose power. A client writes ten times a second.
 fn eventful() -> Vec<Operation> {
     let at = |op, ms: u64| Operation {
         op,
@@ -143,28 +152,31 @@ fn eventful() -> Vec<Operation> {
         ..strike(0)
     };
 
-    let struck = |words: &str, victims: &[&str]| {
+    let fault = |description: &str, victims: &[&str]| {
         let victims = victims.iter().map(|name| (*name).to_owned()).collect();
-        Op::Strike { strike: words.into(), victims }
+        Op::Strike { strike: description.into(), victims }
     };
 
     let leads = |master: &str, term| Op::Leads { master: master.into(), term };
-    let works =
+    let attached_to =
         |master: Option<&str>| Op::Works { minion: "w".into(), master: master.map(str::to_owned) };
     let mut history: Vec<Operation> = (1..=600).map(|step| write(step * 100)).collect();
+
+    // In each failover the leader is killed, its minion moves, and the other master takes over.
     for (number, (master, other)) in
         (1..=20_u64).zip([("m1", "m2"), ("m2", "m1")].into_iter().cycle())
     {
-        let begun = number * 1_000;
-        history.push(at(leads(master, number * 2), begun));
-        history.push(at(works(Some(master)), begun));
-        history.push(at(struck("kill the leader: m", &[master]), begun + 10));
-        history.push(at(works(None), begun + 20));
-        history.push(at(works(Some(other)), begun + 90));
-        history.push(at(leads(other, number * 2 + 1), begun + 100));
+        let start_ms = number * 1_000;
+        history.push(at(leads(master, number * 2), start_ms));
+        history.push(at(attached_to(Some(master)), start_ms));
+        history.push(at(fault("kill the leader: m", &[master]), start_ms + 10));
+        history.push(at(attached_to(None), start_ms + 20));
+        history.push(at(attached_to(Some(other)), start_ms + 90));
+        history.push(at(leads(other, number * 2 + 1), start_ms + 100));
     }
 
-    history.push(at(struck("power loss of all", &["m1", "m2"]), 50_010));
+    // Both masters lose power and restart, and both are read at the end of the run.
+    history.push(at(fault("power loss of all", &["m1", "m2"]), 50_010));
     for master in ["m1", "m2"] {
         history.push(at(Op::Restart { member: master.into(), cause: None }, 50_050));
         let keys = Op::FinalKeys { keys: BTreeMap::new() };
@@ -177,6 +189,8 @@ fn eventful() -> Vec<Operation> {
 #[test]
 fn a_campaign_holds_when_it_has_shown_everything() {
     let mut results = Results::default();
+
+    // Simulation results alone have no failures, but they do not meet all the criteria.
     for seed in 0..500 {
         results.add_simulation(&GOOD.replace("seed 4", &format!("seed {seed}")));
     }
@@ -193,16 +207,20 @@ fn a_campaign_holds_when_it_has_shown_everything() {
         "{results}"
     );
 
+    // Add enough runs on real processes: twelve mixes, each with and without power loss.
     let history = eventful();
     for mix in 0..12 {
         for power in [false, true] {
-            let mut said = said(&format!("mix-{mix}"), None, "pass");
-            (said["operations"], said["power"]) = (json!(15_000), json!(power));
-            results.add_run(&summary(&said, &history, &[])).expect("a line");
+            let mut output = said(&format!("mix-{mix}"), None, "pass");
+            output["operations"] = json!(15_000);
+            output["power"] = json!(power);
+            results.add_run(&summary(&output, &history, &[])).expect("a line");
         }
     }
 
     assert!(results.holds(), "{results}");
+
+    // One failed run fails the campaign.
     results.add_run(&said("kills", None, "fail").to_string()).expect("a line");
     assert!(!results.holds());
 }

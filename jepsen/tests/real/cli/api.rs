@@ -1,5 +1,6 @@
-//! The operators' API of real masters: it matches its document, a token grants its rights and no
-//! more, actions are audited, and a stream of events resumes at another master where it broke off.
+//! Tests of the operators' API on real masters. The API matches its OpenAPI document, a token
+//! grants only its own permissions, actions are audited, and an interrupted event stream resumes at
+//! another master.
 
 use anyhow::{Context, ensure};
 use saltern_jepsen::real::{Wish, World, eventually, said};
@@ -13,14 +14,15 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::time::Duration;
 
-/// How long anything may take on a machine that does much else.
+/// The timeout for every wait in these tests. It allows for a heavily loaded machine.
 const PATIENCE: Duration = Duration::from_secs(120);
 
-/// Cases per fuzzed operation, always the same ones: a chance finding should not fail an unrelated
-/// change.
+/// The number of fuzzing cases for each API operation. The seed is fixed, so that a chance finding
+/// does not fail an unrelated change.
 const CASES: &str = "3";
 
-/// Operations that would end the master, keep a connection for ever, or change who the masters are.
+/// The API operations that are not fuzzed, because they would stop the master, hold a connection
+/// forever, or change the set of masters.
 const NOT_TRIED: [&str; 9] = [
     "post_master_stop",
     "post_cluster_transfer_leader",
@@ -33,7 +35,7 @@ const NOT_TRIED: [&str; 9] = [
     "post_cluster_join",
 ];
 
-/// A process that ends with the test.
+/// A child process that is killed when this value is dropped.
 struct Running(Child);
 
 impl Drop for Running {
@@ -43,7 +45,8 @@ impl Drop for Running {
     }
 }
 
-/// Where `ops/setup --tests` puts Python's tools.
+/// Returns the path at which `ops/setup --tests` installs Schemathesis, the API fuzzer. Returns
+/// `None` if `HOME` is not set.
 fn schemathesis() -> Option<PathBuf> {
     let home = std::env::var_os("HOME").map(PathBuf::from)?;
     let cache =
@@ -51,12 +54,16 @@ fn schemathesis() -> Option<PathBuf> {
     Some(cache.join("saltern/python/bin/st"))
 }
 
+/// Returns the HTTPS URL of the API of master `number`.
 fn address(world: &World, number: usize) -> String {
     let fleet = &world.cluster.fleet;
     format!("https://{}:{}", fleet.masters[number].address, fleet.ports().api)
 }
 
-/// `saltern` over HTTPS with this token.
+/// Runs the `saltern` command with `arguments` against master `number`, over HTTPS and
+/// authenticated with `token`.
+///
+/// Fails if the command cannot be spawned. The caller checks the exit status.
 pub fn saltern(
     world: &World,
     number: usize,
@@ -72,6 +79,7 @@ pub fn saltern(
     Ok(command.output()?)
 }
 
+/// Returns the standard output of a command, without surrounding whitespace.
 pub fn text(output: &Output) -> String {
     String::from_utf8_lossy(&output.stdout).trim().to_owned()
 }
@@ -80,14 +88,17 @@ pub fn text(output: &Output) -> String {
 async fn schemathesis_finds_nothing_that_the_document_does_not_say() -> anyhow::Result<()> {
     let tool = schemathesis().context("there is no HOME")?;
     ensure!(tool.is_file(), "{} is missing: run ops/setup --tests", tool.display());
+
+    // Start a cluster and run one job, so that the API has data to return.
     let world = World::up(1, 1).await?;
     let job = jobs::for_all("test.ping", &[]);
     jobs::run(&mut world.cluster.client(0), &job, PATIENCE).await?;
-    let bootstrap =
+    let admin_token =
         std::fs::read_to_string(world.cluster.fleet.masters[0].data().join("api.token"))?;
     let server = address(&world, 0);
 
-    // A deadline of a millisecond is answered by what it comes to: 503, the outcome is unknown.
+    // Allow status 503 (outcome unknown), which is the correct response when the fuzzer sends a
+    // deadline as short as a millisecond.
     let allowed =
         "[checks]\nnot_a_server_error.expected-statuses = [\"2xx\", \"3xx\", \"4xx\", 503]\n";
     std::fs::write(world.dir.path().join("schemathesis.toml"), allowed)?;
@@ -105,15 +116,15 @@ async fn schemathesis_finds_nothing_that_the_document_does_not_say() -> anyhow::
 
     command.args([
         "-H",
-        &format!("Authorization: Bearer {}", bootstrap.trim()),
+        &format!("Authorization: Bearer {}", admin_token.trim()),
         "--max-examples",
         CASES,
         "--seed",
         "1",
     ]);
 
-    // One worker: Python up to 3.11 gets its own bookkeeping wrong where two threads parse (cpython
-    // issue 106905).
+    // Use one worker, because Python up to 3.11 corrupts its own state when two threads parse code
+    // (cpython issue 106905).
     command.args([
         "--phases",
         "examples,coverage,fuzzing",
@@ -139,10 +150,14 @@ async fn schemathesis_finds_nothing_that_the_document_does_not_say() -> anyhow::
         command.args(["--exclude-operation-id", operation]);
     }
 
+    // The fuzzer must succeed, and must really have run tests.
     let output = tokio::task::spawn_blocking(move || command.output()).await??;
     ensure!(output.status.success(), "{}", said(&output));
-    let told = text(&output);
-    ensure!(told.contains("passed") || told.contains("No issues"), "did it try anything? {told}");
+    let stdout = text(&output);
+    ensure!(
+        stdout.contains("passed") || stdout.contains("No issues"),
+        "did it try anything? {stdout}"
+    );
     Ok(())
 }
 
@@ -150,22 +165,28 @@ async fn schemathesis_finds_nothing_that_the_document_does_not_say() -> anyhow::
 async fn a_token_allows_what_it_says_at_every_master_until_it_is_revoked_and_all_of_it_is_on_record()
 -> anyhow::Result<()> {
     let world = World::up(3, 2).await?;
-    let make = |name: &str, more: &[&str]| -> anyhow::Result<String> {
-        let made = world.saltern(&[0], &[&["token", "create", name][..], more].concat())?;
-        ensure!(made.status.success(), "{}", said(&made));
-        Ok(text(&made))
+
+    // Create a viewer token and a restricted operator token. A name can be used only once.
+    let create_token = |name: &str, options: &[&str]| -> anyhow::Result<String> {
+        let created = world.saltern(&[0], &[&["token", "create", name][..], options].concat())?;
+        ensure!(created.status.success(), "{}", said(&created));
+        Ok(text(&created))
     };
-    let eve = make("eve", &["--role", "viewer"])?;
-    let ci = make("ci", &["--role", "operator", "--function", "test.*", "--target", "minion-1"])?;
-    let again = world.saltern(&[1], &["token", "create", "ci", "--role", "viewer"])?;
-    assert_eq!(again.status.code(), Some(1), "{}", said(&again));
+    let eve = create_token("eve", &["--role", "viewer"])?;
+    let ci = create_token(
+        "ci",
+        &["--role", "operator", "--function", "test.*", "--target", "minion-1"],
+    )?;
+    let duplicate = world.saltern(&[1], &["token", "create", "ci", "--role", "viewer"])?;
+    assert_eq!(duplicate.status.code(), Some(1), "{}", said(&duplicate));
 
     let archive = world.dir.path().join("archive").display().to_string();
-    let last = if ci.ends_with('0') { '1' } else { '0' };
-    let wrong = format!("{}{last}", &ci[..ci.len() - 1]);
+    let other_digit = if ci.ends_with('0') { '1' } else { '0' };
+    let wrong_token = format!("{}{other_digit}", &ci[..ci.len() - 1]);
 
-    // Made at one master a moment ago, good at the others at once.
-    for (number, token, arguments, exit, words) in [
+    // Tokens created at one master work at the others at once. Each case is the master, the token,
+    // the command, and the expected exit code and output.
+    for (number, token, arguments, exit, expected) in [
         (1, &eve, &["token", "whoami", "-o", "json"][..], 0, "viewer"),
         (2, &eve, &["key", "list"], 0, "minion-1"),
         (2, &eve, &["run", "minion-1", "test.ping"], 77, "needs the role operator"),
@@ -176,29 +197,29 @@ async fn a_token_allows_what_it_says_at_every_master_until_it_is_revoked_and_all
         (0, &ci, &["run", "absent", "test.ping"], 77, "empty target set"),
         (1, &ci, &["config", "set", "job_ttl_ms", "5"], 77, "needs the role admin"),
         (1, &ci, &["snapshot", "save", &archive], 77, "needs the role admin"),
-        (1, &wrong, &["token", "whoami"], 77, "unknown"),
+        (1, &wrong_token, &["token", "whoami"], 77, "unknown"),
     ] {
         let output = saltern(&world, number, token, arguments)?;
-        let told = said(&output);
+        let printed = said(&output);
         ensure!(
-            output.status.code() == Some(exit) && told.contains(words),
-            "{arguments:?}: {told}"
+            output.status.code() == Some(exit) && printed.contains(expected),
+            "{arguments:?}: {printed}"
         );
     }
 
-    // A watch ends when its token is no longer valid.
-    let told = world.dir.path().join("told");
+    // Start an event watcher with the `ci` token, and run jobs until it has received an event.
+    let events_file = world.dir.path().join("told");
     let mut command = Command::new(&world.cluster.fleet.binaries().cli);
     command
         .args(["event", "watch", "-o", "ndjson"])
         .env("SALTERN_SERVER", address(&world, 1))
         .env("SALTERN_TOKEN", &ci);
     command.env("SALTERN_CA_FINGERPRINT", &world.cluster.ca_fingerprint).stdin(Stdio::null());
-    command.stdout(std::fs::File::create(&told)?).stderr(Stdio::null());
+    command.stdout(std::fs::File::create(&events_file)?).stderr(Stdio::null());
     let mut watcher = Running(command.spawn()?);
 
-    let begun = async {
-        while std::fs::metadata(&told)?.len() == 0 {
+    let first_event = async {
+        while std::fs::metadata(&events_file)?.len() == 0 {
             let ran = saltern(&world, 0, &ci, &["run", "minion-1", "test.ping"])?;
             ensure!(ran.status.success(), "{}", said(&ran));
             tokio::time::sleep(Duration::from_millis(200)).await;
@@ -206,7 +227,9 @@ async fn a_token_allows_what_it_says_at_every_master_until_it_is_revoked_and_all
         anyhow::Ok(())
     };
 
-    tokio::time::timeout(PATIENCE, begun).await.context("the watcher is told")??;
+    tokio::time::timeout(PATIENCE, first_event).await.context("the watcher is told")??;
+
+    // Revoke the token. Every master must then reject it, with exit code 77.
     let revoked = world.saltern(&[2], &["token", "revoke", "ci"])?;
     ensure!(revoked.status.success(), "{}", said(&revoked));
 
@@ -222,7 +245,8 @@ async fn a_token_allows_what_it_says_at_every_master_until_it_is_revoked_and_all
         tokio::time::timeout(PATIENCE, refused).await.context("the revocation is applied")??;
     }
 
-    let ended = async {
+    // The running watcher must exit too.
+    let watcher_exit = async {
         loop {
             match watcher.0.try_wait()? {
                 Some(status) => return anyhow::Ok(status.code()),
@@ -232,28 +256,33 @@ async fn a_token_allows_what_it_says_at_every_master_until_it_is_revoked_and_all
     };
 
     assert_eq!(
-        tokio::time::timeout(PATIENCE, ended).await.context("the stream ends with its token")??,
+        tokio::time::timeout(PATIENCE, watcher_exit)
+            .await
+            .context("the stream ends with its token")??,
         Some(77)
     );
 
+    // The audit log must record both the allowed and the denied actions.
     let listed = world.saltern(&[1], &["audit", "-o", "ndjson", "--limit", "1000"])?;
     ensure!(listed.status.success(), "{}", said(&listed));
 
     let entries: Vec<Value> =
         text(&listed).lines().map(serde_json::from_str).collect::<Result<_, _>>()?;
-    let found = |actor: &str, action: &str, outcome: &str| {
-        let fits = |entry: &&Value| {
-            let told = entry["outcome"].as_str().unwrap_or_default();
-            entry["actor"] == actor && entry["action"] == action && told.contains(outcome)
+    let count_entries = |actor: &str, action: &str, outcome: &str| {
+        let is_match = |entry: &&Value| {
+            let recorded = entry["outcome"].as_str().unwrap_or_default();
+            entry["actor"] == actor && entry["action"] == action && recorded.contains(outcome)
         };
-        entries.iter().filter(fits).count()
+        entries.iter().filter(is_match).count()
     };
 
-    assert_eq!(found("root", "token.create", DONE), 2, "{entries:?}");
-    assert!(found("ci", "job.start", DONE) >= 2, "{entries:?}");
-    assert_eq!(found("ci", "job.start", "may not reach"), 2, "{entries:?}");
-    assert_eq!(found("eve", "api.ask", "needs the role operator"), 1, "{entries:?}");
-    assert_eq!(found("root", "token.revoke", DONE), 1, "{entries:?}");
+    assert_eq!(count_entries("root", "token.create", DONE), 2, "{entries:?}");
+    assert!(count_entries("ci", "job.start", DONE) >= 2, "{entries:?}");
+    assert_eq!(count_entries("ci", "job.start", "may not reach"), 2, "{entries:?}");
+    assert_eq!(count_entries("eve", "api.ask", "needs the role operator"), 1, "{entries:?}");
+    assert_eq!(count_entries("root", "token.revoke", DONE), 1, "{entries:?}");
+
+    // The audit log verifies on every master.
     for number in 0..3 {
         let verified = world.saltern(&[number], &["audit", "--verify", "-o", "json"])?;
         ensure!(verified.status.success(), "{}", said(&verified));
@@ -262,10 +291,11 @@ async fn a_token_allows_what_it_says_at_every_master_until_it_is_revoked_and_all
     Ok(())
 }
 
-/// What a watcher has written so far: place in the log, tag.
+/// Returns the events that `saltern event watch` has written to `file` so far, each as
+/// `((revision, position), tag)`. An incomplete last line is ignored.
 fn watched(file: &Path) -> anyhow::Result<Vec<((u64, u64), String)>> {
     let text = std::fs::read_to_string(file)?;
-    let whole = text.rfind('\n').map_or("", |end| &text[..end]);
+    let complete_lines = text.rfind('\n').map_or("", |end| &text[..end]);
 
     let parse = |line: &str| {
         let event: Value = serde_json::from_str(line)?;
@@ -274,11 +304,11 @@ fn watched(file: &Path) -> anyhow::Result<Vec<((u64, u64), String)>> {
         let tag = event["tag"].as_str().context("no tag")?.to_owned();
         Ok(((number("revision")?, number("position")?), tag))
     };
-    whole.lines().map(parse).collect()
+    complete_lines.lines().map(parse).collect()
 }
 
-/// Submits a job at one of the masters that stay, as often as it takes while another one is
-/// elected.
+/// Submits `job` to the second or third master, which the test never kills, and returns its jid.
+/// Retries while a new leader is being elected.
 async fn submitted(world: &World, job: &Submit) -> anyhow::Result<JobId> {
     let submitting = async {
         loop {
@@ -291,9 +321,10 @@ async fn submitted(world: &World, job: &Submit) -> anyhow::Result<JobId> {
     tokio::time::timeout(PATIENCE, submitting).await.context("no master takes a job")
 }
 
+/// Waits until the event watcher has written an event with `tag` to `file`.
 async fn wait_for(file: &Path, tag: &str) -> anyhow::Result<()> {
     let seen = async {
-        while !watched(file)?.iter().any(|(_, told)| told == tag) {
+        while !watched(file)?.iter().any(|(_, event_tag)| event_tag == tag) {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
         anyhow::Ok(())
@@ -304,8 +335,9 @@ async fn wait_for(file: &Path, tag: &str) -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stream_goes_on_at_another_master_without_a_hole_or_a_double() -> anyhow::Result<()> {
     let mut world = World::of(Wish { masters: 3, minions: 2, ..Wish::default() }).await?;
-    let told = world.dir.path().join("events");
+    let events_file = world.dir.path().join("events");
 
+    // Start a watcher that can use all three masters and writes job events to a file.
     let sockets: Vec<String> = world
         .cluster
         .fleet
@@ -317,42 +349,44 @@ async fn a_stream_goes_on_at_another_master_without_a_hole_or_a_double() -> anyh
     command
         .args(["event", "watch", "--tag", "salt/job/*", "-o", "ndjson"])
         .env("SALTERN_SERVER", sockets.join(","));
-    command.stdout(std::fs::File::create(&told)?).stderr(Stdio::null()).stdin(Stdio::null());
+    command.stdout(std::fs::File::create(&events_file)?).stderr(Stdio::null()).stdin(Stdio::null());
     let mut watcher = Running(command.spawn()?);
     let job = jobs::for_all("test.ping", &[]);
 
-    // From the first job on that it hears of, it has to hear of all.
-    let mut early = Vec::new();
+    // Submit jobs until the watcher reports one. From that job on, it must report every job.
+    let mut early_jids = Vec::new();
     let first = eventually(async || {
         ensure!(watcher.0.try_wait()?.is_none(), "the watcher ended");
-        early.push(submitted(&world, &job).await?);
-        let events = watched(&told)?;
-        let is_told =
+        early_jids.push(submitted(&world, &job).await?);
+        let events = watched(&events_file)?;
+        let is_reported =
             |jid: &JobId| events.iter().any(|(_, tag)| tag.contains(&format!("/{jid}/new")));
-        early.iter().copied().find(is_told).context("the watcher hears of no job")
+        early_jids.iter().copied().find(is_reported).context("the watcher hears of no job")
     })
     .await?;
 
-    let mut all: Vec<JobId> = early.into_iter().skip_while(|jid| *jid != first).collect();
+    // Submit 30 more jobs, and kill the watcher's master in the middle.
+    let mut jids: Vec<JobId> = early_jids.into_iter().skip_while(|jid| *jid != first).collect();
     for round in 0..30 {
         if round == 12 {
-            // The one that it watches: the first that it was named.
+            // The watcher uses the first master in its list.
             world.kill_master(0)?;
         }
-        all.push(submitted(&world, &job).await?);
+        jids.push(submitted(&world, &job).await?);
     }
 
-    for jid in &all {
+    for jid in &jids {
         jobs::wait(&mut world.cluster.client_of(&[1, 2]), *jid, PATIENCE).await?;
     }
 
-    let last = all.last().context("jobs")?;
-    for jid in &all {
-        wait_for(&told, &format!("salt/job/{jid}/done")).await?;
+    let last = jids.last().context("jobs")?;
+    for jid in &jids {
+        wait_for(&events_file, &format!("salt/job/{jid}/done")).await?;
     }
 
+    // The watcher must have received every event of these jobs exactly once and in order.
     ensure!(watcher.0.try_wait()?.is_none(), "the watcher ended");
-    let events = watched(&told)?;
+    let events = watched(&events_file)?;
     ensure!(
         events.windows(2).all(|pair| pair[0].0 < pair[1].0),
         "out of order, or twice: {events:?}"
@@ -364,20 +398,20 @@ async fn a_stream_goes_on_at_another_master_without_a_hole_or_a_double() -> anyh
         *count.entry(tag).or_default() += 1;
     }
 
-    for jid in &all {
-        for what in ["new", "ret/minion-1", "ret/minion-2", "done"] {
-            let tag = format!("salt/job/{jid}/{what}");
+    for jid in &jids {
+        for suffix in ["new", "ret/minion-1", "ret/minion-2", "done"] {
+            let tag = format!("salt/job/{jid}/{suffix}");
             assert_eq!(count.get(tag.as_str()), Some(&1), "{tag}, the last job is {last}");
         }
     }
 
-    // A client that comes later reads the same, from where it likes, at any master that is left.
+    // A later client can replay the last 20 events from their position, at either surviving master.
     let ((revision, position), tag) = events.iter().rev().nth(20).context("many events")?;
     let from = format!("{revision}.{position}");
-    let expect: Vec<String> =
+    let expected_tags: Vec<String> =
         events.iter().rev().take(20).rev().map(|(_, tag)| tag.clone()).collect();
     for number in [1, 2] {
-        let again = world.saltern(
+        let replay = world.saltern(
             &[number],
             &[
                 "event",
@@ -393,7 +427,7 @@ async fn a_stream_goes_on_at_another_master_without_a_hole_or_a_double() -> anyh
             ],
         )?;
 
-        let tags: Vec<String> = text(&again)
+        let tags: Vec<String> = text(&replay)
             .lines()
             .map(|line| {
                 Ok(serde_json::from_str::<Value>(line)?["tag"]
@@ -402,10 +436,15 @@ async fn a_stream_goes_on_at_another_master_without_a_hole_or_a_double() -> anyh
                     .to_owned())
             })
             .collect::<anyhow::Result<_>>()?;
-        assert_eq!(tags, expect, "behind {from} ({tag}) at master {}", number + 1);
+        assert_eq!(tags, expected_tags, "behind {from} ({tag}) at master {}", number + 1);
     }
 
-    let wrong = world.saltern(&[1], &["event", "watch", "--from", "yesterday"])?;
-    ensure!(wrong.status.code() == Some(64) && said(&wrong).contains("4711.0"), "{}", said(&wrong));
+    // An invalid position is a usage error whose message shows an example of a valid one.
+    let invalid = world.saltern(&[1], &["event", "watch", "--from", "yesterday"])?;
+    ensure!(
+        invalid.status.code() == Some(64) && said(&invalid).contains("4711.0"),
+        "{}",
+        said(&invalid)
+    );
     Ok(())
 }

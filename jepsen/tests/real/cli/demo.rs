@@ -1,4 +1,4 @@
-//! The demo keeps its promises, and says so in numbers that a program can read.
+//! Tests that `saltern demo` survives the loss of its leader and reports the result as JSON.
 
 use saltern_lab::fleet::binaries::Binaries;
 use std::process::{Command, Stdio};
@@ -11,9 +11,10 @@ fn the_demo_loses_its_leader_and_nothing_else() {
         .args(["demo", "--masters", "3", "--minions", "8", "--once", "-o", "json"])
         .stdin(Stdio::null());
     let output = command.output().expect("it starts");
-    let told = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{:?}: {told}", output.status);
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{:?}: {stderr}", output.status);
 
+    // Every targeted minion returned exactly once, and the failover gaps were measured.
     let report: serde_json::Value =
         serde_json::from_slice(&output.stdout).expect("one JSON document");
     assert_eq!(
@@ -32,16 +33,17 @@ fn the_demo_loses_its_leader_and_nothing_else() {
         assert!(report[gap].is_f64(), "{gap} is a number: {report}");
     }
 
+    // The text for the operator shows the demo's state run and the drift that it detects.
     for part in [
         "intended: file.managed /etc/shop.conf",
         "8 with changes",
         "drift: file.managed",
         "-workers = 64",
     ] {
-        assert!(told.contains(part), "{part}: {told}");
+        assert!(stderr.contains(part), "{part}: {stderr}");
     }
 
-    // The demo signed in there before it said so.
+    // The report names the web UI and a token. The demo has already signed in there to verify them.
     let page = report["page"]["address"].as_str().unwrap_or_default();
     assert!(page.starts_with("https://127.") && page.ends_with("/ui/"), "{report}");
     assert!(report["page"]["token"].as_str().is_some_and(|token| token.len() > 20), "{report}");

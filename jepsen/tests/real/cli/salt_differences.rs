@@ -1,5 +1,5 @@
-//! Each difference from Salt's behaviour that is documented comes with a line of the shell, and
-//! that line succeeds.
+//! Checks the documented differences from Salt's behaviour. Each difference comes with a shell
+//! command that demonstrates it, and that command must succeed.
 
 use crate::support::shell::Shell;
 use anyhow::Context;
@@ -14,12 +14,15 @@ async fn every_documented_difference_is_one() -> anyhow::Result<()> {
     let mut world =
         World::of(Wish { masters: 1, minions: 3, minion_extra, ..Wish::default() }).await?;
     let shell = Shell::of(&world)?;
+
+    // Some commands need a denied key. Restart one minion with a new key under its old id.
     let fleet = &mut world.cluster.fleet;
     fleet.minions[2].process.take().context("it runs")?.kill();
     std::fs::remove_dir_all(fleet.minions[2].data())?;
     fleet.start_minion(2)?;
     shell.until("salt-key -l denied | grep minion-3")?;
 
+    // Run the indented command under each item of the document's list.
     let (_, list) = between(DIFFERENCES, "## In how they behave", "\n## ")?
         .split_once("\n- ")
         .context("a list")?;

@@ -1,4 +1,5 @@
-//! What operators who come from Salt type in their first week, and what they expect of it.
+//! Tests of the commands that operators who come from Salt use first, and of the behaviour that
+//! they expect.
 
 use crate::security::permissions::ask;
 use crate::support::shell::{Shell, judge};
@@ -12,7 +13,8 @@ use saltern_wire::api::Submit;
 use serde_json::{Value, json};
 use std::process::Stdio;
 
-/// A condition of the shell: the process whose pid stands in `$LAB/NAME` lives.
+/// Returns a shell condition that is true while the process whose pid is in the file `$LAB/NAME` is
+/// alive and not a zombie.
 fn lives(name: &str) -> String {
     format!("grep -qs '^State:.[^Z]' /proc/$(cat $LAB/{name})/status")
 }
@@ -22,6 +24,8 @@ async fn what_a_job_leaves_running_lives_on_unless_the_job_is_killed_or_late() -
 {
     let world = World::up(1, 1).await?;
     let shell = Shell::of(&world)?;
+
+    // Two jobs finish normally and leave a process running.
     shell
         .run("salt minion-1 cmd.run 'nohup sleep 300 >/dev/null 2>&1 & echo $! > left' cwd=$LAB")?;
     shell
@@ -32,13 +36,17 @@ async fn what_a_job_leaves_running_lives_on_unless_the_job_is_killed_or_late() -
         &["in the background has no stdin and no timeout"],
     )?;
 
+    // This job starts a child and a daemon in its own session, and then waits. When the job is
+    // ended, the child must die. The daemon must survive, and the output must name its pid.
     let script = r#"'env -i timeout 300 sleep 300 & echo $! > child; setsid sh -c "echo \$\$ > daemon; exec sleep 300" >/dev/null 2>&1 & wait' cwd=$LAB"#;
-    let ended_as_told = |told: String| {
-        ensure!(told.contains(&format!("(pid {}).", shell.run("cat $LAB/daemon")?)), "{told}");
+    let check_job_ended = |output: String| {
+        ensure!(output.contains(&format!("(pid {}).", shell.run("cat $LAB/daemon")?)), "{output}");
         shell.until(&format!("! {}", lives("child")))?;
         shell.run(&format!("{} && kill $(cat $LAB/daemon) && rm $LAB/daemon", lives("daemon")))
     };
-    ended_as_told(shell.says(
+
+    // End the job once by its timeout, and once with `saltutil.kill_job`.
+    check_job_ended(shell.says(
         &format!("salt minion-1 cmd.run {script} timeout=4"),
         1,
         &["Timed out", "run on"],
@@ -47,11 +55,13 @@ async fn what_a_job_leaves_running_lives_on_unless_the_job_is_killed_or_late() -
     shell.until("test -s $LAB/daemon")?;
     shell.says(&format!("salt minion-1 saltutil.find_job jid={jid}"), 0, &["cmd.run"])?;
     shell.says(&format!("salt minion-1 saltutil.kill_job {jid}"), 0, &["Signal 15"])?;
-    ended_as_told(
+    check_job_ended(
         shell.until(&format!(
             "salt-run jobs.lookup_jid {jid} | grep 'ended by saltutil.kill_job'"
         ))?,
     )?;
+
+    // The processes that the first two jobs left behind are still alive.
     shell.run(&format!(
         "{} && {} && kill $(cat $LAB/left $LAB/background)",
         lives("left"),
@@ -67,46 +77,57 @@ async fn a_command_finds_the_surroundings_of_a_login_through_salt_and_salt_call(
     let shell = Shell::of(&world)?;
     let home = shell.run("getent passwd $(id -u) | cut -d: -f6")?;
     for salt in ["salt minion-1", "cd /; umask 077; HOME= LC_ALL=C.UTF-8 salt-call"] {
-        let says =
-            |words: &str, code, part: &str| shell.says(&format!("{salt} {words}"), code, &[part]);
+        // Runs a function, and checks its exit code and a part of its output.
+        let expect_output = |arguments: &str, code, expected: &str| {
+            shell.says(&format!("{salt} {arguments}"), code, &[expected])
+        };
 
-        // The agent has the variables of this test.
-        says(
+        // The minion inherits this test's environment variables, but they must not reach the
+        // command.
+        expect_output(
             "cmd.run 'echo $(umask) $PWD $HOME $LC_MESSAGES $LC_ALL$CARGO_PKG_NAME.'",
             0,
             &format!("0022 {home} {home} C ."),
         )?;
-        says(
+        expect_output(
             r#"cmd.shell 'echo $(umask) $PWD "$A" $B' umask=027 cwd=/usr 'env={A: "x  $y", B: 3.10}'"#,
             0,
             "0027 /usr x  $y 3.10",
         )?;
-        says(r#"cmd.run 'echo "a  b"; $HOME' python_shell=False"#, 0, "a  b; $HOME")?;
-        says("cmd.run 'j=1; for i in a b; do echo $i$j; done'", 0, "b1")?;
-        says("cmd.retcode '[ -d /nowhere ]'", 1, "    1")?;
-        says("test.arg a=1 a=2", 64, "is given twice; name it once")?;
-        says("test.versions_report", 0, "kernel: Linux")?;
-        says(
+        expect_output(r#"cmd.run 'echo "a  b"; $HOME' python_shell=False"#, 0, "a  b; $HOME")?;
+        expect_output("cmd.run 'j=1; for i in a b; do echo $i$j; done'", 0, "b1")?;
+
+        // Failures and invalid arguments give the right exit code and a helpful message.
+        expect_output("cmd.retcode '[ -d /nowhere ]'", 1, "    1")?;
+        expect_output("test.arg a=1 a=2", 64, "is given twice; name it once")?;
+        expect_output("test.versions_report", 0, "kernel: Linux")?;
+        expect_output(
             "cmd.run id runas=no-such-user",
             1,
             "is not available: name one that `getent passwd` knows",
         )?;
-        says("cmd.run name='echo id'", 1, "it has no parameter")?;
-        says("cmd.run id cwd=/nowhere", 1, "/nowhere")?;
-        says("cmd.run id umask=9", 1, "umask has to be octal")?;
-        says("cmd.run id 'env={a.b: c}'", 1, "is no name of a variable")?;
-        says("cmd.run 'echo \"' python_shell=False", 1, "cmd has a quote that is not closed")?;
-        let (code, part) = if rustix::process::geteuid().is_root() {
+        expect_output("cmd.run name='echo id'", 1, "it has no parameter")?;
+        expect_output("cmd.run id cwd=/nowhere", 1, "/nowhere")?;
+        expect_output("cmd.run id umask=9", 1, "umask has to be octal")?;
+        expect_output("cmd.run id 'env={a.b: c}'", 1, "is no name of a variable")?;
+        expect_output(
+            "cmd.run 'echo \"' python_shell=False",
+            1,
+            "cmd has a quote that is not closed",
+        )?;
+
+        // `runas` works only if the test runs as root.
+        let (code, expected) = if rustix::process::geteuid().is_root() {
             (0, "nobody daemon nogroup nobody 0022 a")
         } else {
             (1, "runuser")
         };
 
-        says(
+        expect_output(
             "cmd.run 'echo $(id -un) $(id -Gn) $USER $(umask) $A >/dev/stderr' runas=nobody \
              group=daemon 'env={A: a}'",
             code,
-            part,
+            expected,
         )?;
     }
 
@@ -119,6 +140,7 @@ async fn any_text_arrives_byte_for_byte_through_every_interface() -> anyhow::Res
     let shell = Shell::of(&world)?;
     let mut client = world.cluster.client(0);
 
+    // Sign in to the web UI, and get the key that its forms require.
     let token = shell.run("saltern token create page --role admin")?;
     let cookie = between(
         &ask(&world, "POST /ui/login HTTP/1.1", &format!("token={token}")).await?,
@@ -129,12 +151,13 @@ async fn any_text_arrives_byte_for_byte_through_every_interface() -> anyhow::Res
     let page = ask(&world, &format!("GET /ui/run HTTP/1.1\r\nCookie: {cookie}"), "").await?;
     let form_key = between(between(&page, "name=\"form_key\"", ">")?, "value=\"", "\"")?;
 
-    // No command line holds a zero byte, and no form a carriage return of its own.
-    let any = r#"([a-z]{1,3}=|[\[{'" -]|[0-9.]{1,20})?([ -~\n\t]|[^\x00\r]){0,12}[\]}'" \n]?"#;
+    // Generate texts that look like arguments, YAML or numbers. They have no zero byte, which a
+    // command line cannot hold, and no carriage return, which a form would change.
+    let pattern = r#"([a-z]{1,3}=|[\[{'" -]|[0-9.]{1,20})?([ -~\n\t]|[^\x00\r]){0,12}[\]}'" \n]?"#;
     let mut runner = proptest::test_runner::TestRunner::default();
-    let drawn = (0..16).map(|_| any.new_tree(&mut runner).expect("a pattern").current());
+    let random_texts = (0..16).map(|_| pattern.new_tree(&mut runner).expect("a pattern").current());
 
-    let known = [
+    let tricky_texts = [
         "",
         "3.10",
         "20261223055434290107",
@@ -147,11 +170,15 @@ async fn any_text_arrives_byte_for_byte_through_every_interface() -> anyhow::Res
         "\u{7f}\u{9b}\u{202e}",
     ];
 
-    for (number, text) in known.map(str::to_owned).into_iter().chain(drawn).enumerate() {
+    for (number, text) in
+        tricky_texts.map(str::to_owned).into_iter().chain(random_texts).enumerate()
+    {
+        // Such a text would be taken as the keyword argument of `test.echo`.
         if text.starts_with("text=") {
             continue;
         }
 
+        // Echo the text through the three command-line interfaces.
         for (line, pointer) in [
             (
                 r#"saltern run -t 120 -o json minion-1 test.echo -- "$1""#,
@@ -169,9 +196,10 @@ async fn any_text_arrives_byte_for_byte_through_every_interface() -> anyhow::Res
             assert_eq!(document.pointer(pointer), Some(&json!(text)), "{line}");
         }
 
-        let typed = query(&[("form_key", form_key), ("arguments", &text.replace('\n', "\r\n"))]);
+        // Echo it through the web UI's form and through the HTTP API.
+        let fields = query(&[("form_key", form_key), ("arguments", &text.replace('\n', "\r\n"))]);
         let form =
-            format!("{typed}&target=minion-1&function=test.echo&split=none&request={number:032}");
+            format!("{fields}&target=minion-1&function=test.echo&split=none&request={number:032}");
         let posted =
             ask(&world, &format!("POST /ui/run HTTP/1.1\r\nCookie: {cookie}"), &form).await?;
         let by_api = jobs::submit(
@@ -196,6 +224,8 @@ async fn every_id_that_was_named_is_accounted_for() -> anyhow::Result<()> {
         "salt minion-1 mine.send test.ping && saltern key reject minion-2 --include-decided",
     )?;
 
+    // Each command lists a working minion, a rejected one and an unknown one, or only the last two.
+    // It must exit with the given code and explain both omissions.
     let reasons = ["web-9", "no minion has this id", "minion-2", "its key is rejected"];
     for (line, code) in [
         ("salt -L $L test.ping --summary", 3),
@@ -221,6 +251,8 @@ async fn every_id_that_was_named_is_accounted_for() -> anyhow::Result<()> {
         3,
         &["web-9 was named and is left out"],
     )?;
+
+    // An unknown id that is only excluded is no error.
     shell.run("salt -C '* and not L@web-9' test.ping")?;
     shell.says(
         "salt -C 'G@virtual:Xen PV' test.ping",
@@ -240,6 +272,7 @@ async fn large_results_come_in_pages_and_a_client_that_loses_its_master_names_th
         "saltern job why {jid} 2>&1 | grep 'Every targeted minion has answered'"
     ))?;
 
+    // One page holds only one of the three large returns, but the CLI fetches them all.
     let page = world
         .cluster
         .client(0)
@@ -254,6 +287,8 @@ async fn large_results_come_in_pages_and_a_client_that_loses_its_master_names_th
         "3"
     );
 
+    // Kill the master while `salt` waits for a job. It must exit with 69 and explain how to look up
+    // the result later.
     let line = "command salt --show-jid minion-1 test.sleep 60 > $LAB/jid";
     let client = shell.command(line).stderr(Stdio::piped()).spawn()?;
     let jid = shell.until("grep -o '[0-9]\\{20\\}' $LAB/jid")?;
@@ -276,36 +311,42 @@ async fn scripts_get_one_document_true_exit_codes_and_the_jobs_that_they_ask_for
     let minion_extra = "mine_functions: {test.ping: [], no.such: []}\n".into();
     let world = World::of(Wish { masters: 1, minions: 2, minion_extra, ..Wish::default() }).await?;
     let shell = Shell::of(&world)?;
-    let document = |line: &str| {
+
+    // With `--out=json`, the output is one JSON document, whatever other flags are given.
+    let run_json = |line: &str| {
         anyhow::Ok(serde_json::from_str::<Value>(&shell.run(line)?).context(line.to_owned())?)
     };
     for flags in ["", "--static --show-jid", "-v --summary", "-b 1"] {
         assert_eq!(
-            document(&format!("salt --out=json {flags} '*' test.ping"))?,
+            run_json(&format!("salt --out=json {flags} '*' test.ping"))?,
             json!({"minion-1": true, "minion-2": true})
         );
     }
 
-    assert_eq!(document("salt --out=json none test.ping; test $? = 2")?, json!({}));
-    let echo = document("salt --out=json --async minion-2 test.echo a")?["jid"].clone();
+    assert_eq!(run_json("salt --out=json none test.ping; test $? = 2")?, json!({}));
+    let echo_jid = run_json("salt --out=json --async minion-2 test.echo a")?["jid"].clone();
     shell.says("salt minion-1 mine.update", 1, &["These mine functions failed", "no.such"])?;
+
+    // Empty variables count as unset, and empty or unreachable servers in a list are skipped.
     shell.run(
         "S=$SALTERN_SERVER; SALTERN_SERVER= SALTERN_TOKEN_FILE= SALTERN_CA_FINGERPRINT= saltern \
          --server $S key list",
     )?;
     shell.run("SALTERN_SERVER=\"unix:///nowhere, $SALTERN_SERVER,\" salt-key -L")?;
 
-    let jid = echo.as_str().context("a jid")?;
-    let then =
-        document(&format!("salt-run jobs.list_job {jid} --out=json"))?["StartTime"].to_string();
+    // Six jobs have run by now. Each filter must list the expected number of them. The time filters
+    // use the start of the `test.echo` job, which was the fifth.
+    let jid = echo_jid.as_str().context("a jid")?;
+    let echo_time =
+        run_json(&format!("salt-run jobs.list_job {jid} --out=json"))?["StartTime"].to_string();
     for (filter, count) in [
         ("--minion minion-1", 5),
         ("--minion 'minion-*' --function 'test.e*' --user $(id -un)", 1),
         ("--user another", 0),
         ("--since 1d", 6),
         ("--until 1d", 0),
-        (&format!("--since {then}"), 2),
-        (&format!("--until {then}"), 5),
+        (&format!("--since {echo_time}"), 2),
+        (&format!("--until {echo_time}"), 5),
     ] {
         assert_eq!(
             shell.run(&format!("saltern job list {filter} -o ndjson"))?.lines().count(),
@@ -319,11 +360,11 @@ async fn scripts_get_one_document_true_exit_codes_and_the_jobs_that_they_ask_for
         64,
         &["the glob is blank or too long"],
     )?;
-    let found = document(
+    let found = run_json(
         "salt-run jobs.list_jobs 'search_function=test.*,cmd.*' 'search_target=minion-?' \
          start_time=1d --out=json",
     )?;
     assert_eq!(found.as_object().context("jobs")?.keys().collect::<Vec<_>>(), [jid]);
-    assert_eq!(document("salt-key -y -d minion-2 --out=json")?, json!({"deleted": ["minion-2"]}));
+    assert_eq!(run_json("salt-key -y -d minion-2 --out=json")?, json!({"deleted": ["minion-2"]}));
     Ok(())
 }

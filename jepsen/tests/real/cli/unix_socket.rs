@@ -1,4 +1,5 @@
-//! The global options of `saltern` are obeyed on the unix socket, also under Salt's names.
+//! Tests that the global options of `saltern` also apply on the Unix socket, including when it is
+//! called as `salt`, `salt-key` and so on.
 
 use crate::support::shell::Shell;
 use saltern_jepsen::real::World;
@@ -9,12 +10,15 @@ async fn a_token_limits_root_on_the_socket_however_it_is_given() -> anyhow::Resu
     let shell = Shell::of(&world)?;
     shell.run("saltern token create eve --role viewer > $LAB/token")?;
 
+    // Without a token, the user of the socket is an admin.
     shell.says("saltern token whoami", 0, &["admin"])?;
     shell.says("saltern --token-file $LAB/token token whoami", 0, &["eve", "viewer"])?;
 
-    for given in ["export SALTERN_TOKEN_FILE=$LAB/token", "export SALTERN_TOKEN=$(cat $LAB/token)"]
+    // With the viewer token in either variable, reading works and everything else exits with 77.
+    for export_token in
+        ["export SALTERN_TOKEN_FILE=$LAB/token", "export SALTERN_TOKEN=$(cat $LAB/token)"]
     {
-        shell.says(&format!("{given}; salt-key -L"), 0, &["minion-1"])?;
+        shell.says(&format!("{export_token}; salt-key -L"), 0, &["minion-1"])?;
         for line in [
             "saltern run '*' test.ping",
             "saltern snapshot save $LAB/archive",
@@ -22,11 +26,16 @@ async fn a_token_limits_root_on_the_socket_however_it_is_given() -> anyhow::Resu
             "salt-key -y -d minion-1",
             "salt-cp '*' $LAB/token $LAB/copy",
         ] {
-            shell.says(&format!("{given}; {line} 2>&1"), 77, &["eve has the role viewer"])?;
+            shell.says(
+                &format!("{export_token}; {line} 2>&1"),
+                77,
+                &["eve has the role viewer"],
+            )?;
         }
     }
 
-    // A token that cannot be used never falls back to the user of the socket.
+    // An invalid token is an error. The command never falls back to the permissions of the socket's
+    // user.
     shell.says(
         "SALTERN_TOKEN=wrong salt-run jobs.list_jobs 2>&1",
         77,
@@ -47,7 +56,7 @@ async fn a_master_of_another_ca_than_the_named_one_does_nothing() -> anyhow::Res
     let other = World::up(1, 0).await?;
     let shell = Shell::of(&world)?;
 
-    let options = |world: &World| {
+    let ca_options = |world: &World| {
         let file = world.cluster.fleet.masters[0].data().join("ca.pem");
         [
             format!("--ca-fingerprint {}", world.cluster.ca_fingerprint),
@@ -55,11 +64,13 @@ async fn a_master_of_another_ca_than_the_named_one_does_nothing() -> anyhow::Res
         ]
     };
 
-    for option in options(&world) {
+    // The cluster's own CA is accepted, as a fingerprint and as a file.
+    for option in ca_options(&world) {
         shell.run(&format!("saltern {option} config set job_ttl_ms 1111"))?;
     }
 
-    for option in options(&other) {
+    // The CA of another cluster is rejected, and the setting stays unchanged.
+    for option in ca_options(&other) {
         let line = format!("saltern {option} config set job_ttl_ms 2222 2>&1");
         shell.says(&line, 77, &["this master belongs to another cluster"])?;
     }

@@ -1,9 +1,10 @@
-//! The web page in a browser, by keyboard alone: signing in, a key, a job that is watched while the
-//! leader is killed, the report of a drill; and that every page fits a phone, keeps to its policy
-//! and says so when its master is gone.
+//! Tests the web UI in a real browser, using only the keyboard. The test signs in, accepts a key,
+//! watches a job while the leader is killed, and reads the report of a drill. It also checks that
+//! every page fits a phone screen and obeys its content security policy, and that a page reports
+//! the loss of its master.
 //!
-//! With `SALTERN_SCREENSHOTS=DIR` every page is photographed, in both colour schemes and in two
-//! widths.
+//! With `SALTERN_SCREENSHOTS=DIR`, the test saves a screenshot of every page in both colour schemes
+//! and at two widths.
 
 use anyhow::{Context, ensure};
 use saltern_jepsen::real::browser::{Browser, program};
@@ -14,10 +15,11 @@ use saltern_wire::key::KeyState;
 use serde_json::json;
 use std::path::PathBuf;
 
-/// Minions that are there from the start; one more comes and is let in by the page.
+/// The number of minions whose keys are accepted at the start. The test accepts one more through
+/// the web UI.
 const MINIONS: usize = 3;
 
-/// The pages that show something without being asked for anything.
+/// The pages of the web UI that need no parameters.
 const PAGES: [&str; 9] = [
     "/ui/",
     "/ui/minions",
@@ -30,13 +32,13 @@ const PAGES: [&str; 9] = [
     "/ui/drills",
 ];
 
-/// A cluster and a browser on the page of one of its masters.
+/// A test cluster and a browser that shows the web UI of one of its masters.
 struct Visit {
     world: World,
     browser: Browser,
-    /// The master whose page it is.
+    /// The index of the master whose web UI the browser shows.
     own: usize,
-    /// What every master was sent of a drill.
+    /// The summary of the drill report that the masters store.
     report: ReportSummary,
 }
 
@@ -51,6 +53,8 @@ impl Visit {
         self.browser.open(&address)
     }
 
+    /// Signs in with the master's admin token, after checking that a wrong token is rejected. Also
+    /// checks that scripts cannot read the session cookie.
     fn sign_in(&mut self) -> anyhow::Result<()> {
         let token = std::fs::read_to_string(
             self.world.cluster.fleet.masters[self.own].data().join("api.token"),
@@ -65,17 +69,17 @@ impl Visit {
         self.browser.type_in(token.trim())?;
         self.browser.press("Enter")?;
 
-        // It was the keys that were asked for.
+        // After signing in, the browser returns to the page that it first requested.
         self.browser.wait_for("Signed in as")?;
         let title = self.browser.value("document.title")?;
         ensure!(title == "Keys · Saltern", "{title}");
 
-        let seen = self.browser.value("document.cookie")?;
-        ensure!(seen == "", "a script sees the session: {seen}");
+        let cookies = self.browser.value("document.cookie")?;
+        ensure!(cookies == "", "a script sees the session: {cookies}");
         Ok(())
     }
 
-    /// Accepts the key of `minion`, which waits, and sees that it is accepted.
+    /// Accepts the pending key of `minion` on the keys page, and waits for the confirmation.
     fn accept(&mut self, minion: &str) -> anyhow::Result<()> {
         let browser = &mut self.browser;
         browser.tab_to(&format!("input[aria-label='Choose {minion}']"))?;
@@ -89,7 +93,7 @@ impl Visit {
         browser.wait_for("1 key accepted.")
     }
 
-    /// Starts a job that takes a while, on every minion.
+    /// Starts a three-second job on all minions through the form, and waits for the job's page.
     fn run(&mut self) -> anyhow::Result<()> {
         self.open("/ui/run")?;
         let browser = &mut self.browser;
@@ -114,7 +118,8 @@ impl Visit {
         browser.wait_for("0 of 4")
     }
 
-    /// Finds the report of the drill in the list, opens it and reads what it came to.
+    /// Opens the drill's report from the list of drills, and checks that it shows the verdict and
+    /// the measurements.
     fn read_the_report(&mut self) -> anyhow::Result<()> {
         self.open("/ui/drills")?;
         let name = self.report.name.as_str();
@@ -125,19 +130,20 @@ impl Visit {
         browser.press("Enter")?;
         browser.wait("the report", &format!("document.title.startsWith('Drill {name}')"))?;
         browser.wait_for("Another master leads at once")?;
-        let fact = "[...document.querySelectorAll('main dt')].find(name => name.textContent === \
+        let verdict_label = "[...document.querySelectorAll('main dt')].find(name => name.textContent === \
                     'Verdict')";
-        let shown = browser.value(&format!("{fact}?.nextElementSibling?.textContent"))?;
-        let says = shown.as_str().is_some_and(|shown| shown.ends_with(verdict));
-        ensure!(says, "the page says {shown}, the report {verdict:?}");
+        let shown = browser.value(&format!("{verdict_label}?.nextElementSibling?.textContent"))?;
+        let shows_verdict = shown.as_str().is_some_and(|shown| shown.ends_with(verdict));
+        ensure!(shows_verdict, "the page says {shown}, the report {verdict:?}");
 
         let text = browser.text()?;
         ensure!(text.contains("Write gap ms") && text.contains("Objectives"), "{text}");
         Ok(())
     }
 
-    /// Sees a push arrive without loading anything, and which master does not have it.
-    fn watch_a_push(&mut self, dead: &str) -> anyhow::Result<()> {
+    /// Pushes files and checks that the files page shows the new revision without a reload. Also
+    /// checks that the revision's page reports the killed master `dead_master` as not responding.
+    fn watch_a_push(&mut self, dead_master: &str) -> anyhow::Result<()> {
         self.open("/ui/files")?;
         self.browser.wait_for("This page updates itself.")?;
         let revision = crate::files::revisions::steps::push(&self.world, self.own, "for the page")?;
@@ -145,13 +151,16 @@ impl Visit {
         self.browser.tab_to("main a[href^='/ui/files?']")?;
         self.browser.press("Enter")?;
         self.browser.wait_for("Usable revisions")?;
-        self.browser.wait_for(&format!("{dead} does not answer"))
+        self.browser.wait_for(&format!("{dead_master} does not answer"))
     }
 
-    /// What every page has to be, however it is looked at.
+    /// Opens every page of the web UI and checks that it fits the width of a phone screen. With
+    /// `SALTERN_SCREENSHOTS`, also saves screenshots in both colour schemes and at two widths.
+    ///
+    /// The browser should be on the jobs page, from which the link to one job is taken.
     fn look_at_every_page(&mut self) -> anyhow::Result<()> {
-        let dir = std::env::var_os("SALTERN_SCREENSHOTS").map(PathBuf::from);
-        let job = self.browser.value(
+        let screenshot_dir = std::env::var_os("SALTERN_SCREENSHOTS").map(PathBuf::from);
+        let job_link = self.browser.value(
             "document.querySelector('main a[href^=\"/ui/jobs/2\"]')?.getAttribute('href')",
         )?;
         let mut pages: Vec<String> = PAGES.map(str::to_owned).to_vec();
@@ -161,35 +170,37 @@ impl Visit {
         pages.push("/ui/mine?function=network.ip_addrs".into());
         pages.push("/ui/run?target=minion-*&function=cmd.run&arguments=uptime".into());
 
-        if let Some(job) = job.as_str() {
+        if let Some(job_link) = job_link.as_str() {
             pages.extend([
-                job.to_owned(),
-                format!("{job}/minion-1"),
-                format!("{job}/change?operation=kill"),
+                job_link.to_owned(),
+                format!("{job_link}/minion-1"),
+                format!("{job_link}/change?operation=kill"),
             ]);
         }
 
-        for (at, page) in pages.iter().enumerate() {
+        for (index, page) in pages.iter().enumerate() {
             for (is_dark, width) in [(false, 1280), (true, 1280), (false, 390), (true, 390)] {
-                if dir.is_none() && (is_dark || width != 390) {
+                // Without screenshots, the narrow light variant is enough.
+                if screenshot_dir.is_none() && (is_dark || width != 390) {
                     continue;
                 }
 
                 self.browser.look(is_dark, width)?;
                 self.open(page)?;
-                let wide = self.browser.value("document.documentElement.scrollWidth")?;
+                let page_width = self.browser.value("document.documentElement.scrollWidth")?;
                 ensure!(
-                    wide.as_u64() <= Some(width.into()),
-                    "{page} is {wide} pixels wide on a screen of {width}"
+                    page_width.as_u64() <= Some(width.into()),
+                    "{page} is {page_width} pixels wide on a screen of {width}"
                 );
 
-                if let Some(dir) = &dir {
+                if let Some(screenshot_dir) = &screenshot_dir {
                     let name: String =
                         page.chars().map(|c| if c.is_alphanumeric() { c } else { '_' }).collect();
                     let scheme = if is_dark { "dark" } else { "light" };
-                    std::fs::create_dir_all(dir)?;
-                    self.browser
-                        .photograph(&dir.join(format!("{at:02}{name}-{width}-{scheme}.png")))?;
+                    std::fs::create_dir_all(screenshot_dir)?;
+                    self.browser.photograph(
+                        &screenshot_dir.join(format!("{index:02}{name}-{width}-{scheme}.png")),
+                    )?;
                 }
             }
         }
@@ -197,8 +208,10 @@ impl Visit {
         self.browser.look(false, 1280)
     }
 
+    /// Fails if the browser has logged an error, such as a violation of the content security
+    /// policy.
     fn require_no_complaints(&mut self) -> anyhow::Result<()> {
-        // One more question, so that what is on its way has come.
+        // Make one more round trip to the browser, so that its pending log messages arrive.
         self.browser.text()?;
         let complaints = self.browser.complaints();
         ensure!(complaints.is_empty(), "the browser complains:\n{}", complaints.join("\n"));
@@ -218,33 +231,35 @@ async fn a_key_is_accepted_and_a_job_watched_through_the_leaders_death_by_keyboa
         ..Wish::default()
     })
     .await?;
-    let started = start_minions(&mut world).await;
-    started?;
+    start_minions(&mut world).await?;
     let report = drill(&mut world).await?;
     let leader = world.leader(0).await?;
-    let own = (leader + 1) % 3;
+    let follower = (leader + 1) % 3;
 
-    // A browser is asked in steps that wait: they are this test's own thread's.
+    // The browser's calls block, so run them outside the async runtime. The browser uses a
+    // follower's web UI, which outlives the leader.
     tokio::task::block_in_place(|| {
         let browser = Browser::start()?;
-        let mut visit = Visit { world, browser, own, report };
+        let mut visit = Visit { world, browser, own: follower, report };
         visit.sign_in()?;
         visit.browser.wait_for("minion-4")?;
         visit.accept("minion-4")?;
 
-        // The page hears of it by itself.
+        // The minions page updates by itself when the accepted minion connects.
         visit.open("/ui/minions")?;
         visit.browser.wait_for("Connected: 4 of 4 minions")?;
         visit.run()?;
         visit.world.kill_master(leader)?;
 
-        // Nothing is loaded by hand from here on.
+        // The job's page must show all returns without a reload, although the leader is dead.
         visit.browser.wait_for("4 of 4")?;
         visit.browser.wait_for("The job is done.")?;
         let text = visit.browser.text()?;
         ensure!(text.matches("done-by-hand").count() >= 4, "{text}");
 
         visit.require_no_complaints()?;
+
+        // The other pages still work, and they report the dead master.
         visit.open("/ui/")?;
         let name = visit.world.cluster.fleet.masters[leader].name.clone();
         visit.browser.wait_for(&format!("{name} does not answer."))?;
@@ -259,7 +274,8 @@ async fn a_key_is_accepted_and_a_job_watched_through_the_leaders_death_by_keyboa
     })
 }
 
-/// The page's own master is killed: it says since when it shows old things, and where to go.
+/// Kills the master that serves the web UI. Checks that the open page reports since when it is
+/// stale, and links to the two other masters.
 fn sees_its_master_die(visit: &mut Visit) -> anyhow::Result<()> {
     visit.open("/ui/")?;
     visit.browser.wait_for("This page updates itself.")?;
@@ -270,14 +286,14 @@ fn sees_its_master_die(visit: &mut Visit) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Runs the smallest drill of all as an operator does, and gives what the masters keep of it. What
-/// it came to is not this test's affair: the machine is busy.
+/// Runs the smallest drill through the CLI, and returns the summary of the report that the masters
+/// store. The drill's verdict does not matter here, because it may fail on a busy machine.
 async fn drill(world: &mut World) -> anyhow::Result<ReportSummary> {
     let mut client = world.cluster.client(0);
     client.put::<_, serde_json::Value>("/v1/config/drills_allowed", &json!(true)).await?;
     for number in 0..3 {
-        let told = |settings: &serde_json::Value| settings["drills_allowed"] == true;
-        world.cluster.wait(number, "the setting to be known", "/v1/config", told).await?;
+        let is_allowed = |settings: &serde_json::Value| settings["drills_allowed"] == true;
+        world.cluster.wait(number, "the setting to be known", "/v1/config", is_allowed).await?;
     }
 
     let cluster =
@@ -292,13 +308,14 @@ async fn drill(world: &mut World) -> anyhow::Result<ReportSummary> {
     let output = command.stdin(std::process::Stdio::null()).output().await?;
     ensure!(matches!(output.status.code(), Some(0 | 1)), "{}", said(&output));
 
-    let kept = client.get::<Vec<ReportSummary>>("/v1/drills", "").await?.value;
-    kept.into_iter()
+    let stored = client.get::<Vec<ReportSummary>>("/v1/drills", "").await?.value;
+    stored
+        .into_iter()
         .next()
         .with_context(|| format!("no master keeps the report: {}", said(&output)))
 }
 
-/// Three minions whose keys are accepted, and one that waits.
+/// Starts [`MINIONS`] minions and accepts their keys, then starts one more whose key stays pending.
 async fn start_minions(world: &mut World) -> anyhow::Result<()> {
     let ca = world.cluster.ca_fingerprint.clone();
     for number in 0..=MINIONS {
@@ -309,15 +326,15 @@ async fn start_minions(world: &mut World) -> anyhow::Result<()> {
         world.cluster.fleet.start_minion(number)?;
     }
 
-    let waiting = |wanted: usize| {
+    let has_pending_keys = |expected: usize| {
         move |keys: &Vec<KeyView>| {
-            keys.iter().filter(|key| key.state == KeyState::Pending).count() == wanted
+            keys.iter().filter(|key| key.state == KeyState::Pending).count() == expected
         }
     };
-    world.cluster.wait(0, "three keys", "/v1/keys", waiting(MINIONS)).await?;
+    world.cluster.wait(0, "three keys", "/v1/keys", has_pending_keys(MINIONS)).await?;
     world.cluster.accept_all(0).await.context("accepting")?;
     world.cluster.wait_for_connected(0, MINIONS).await?;
     world.cluster.fleet.start_minion(MINIONS)?;
-    world.cluster.wait(0, "the fourth key", "/v1/keys", waiting(1)).await?;
+    world.cluster.wait(0, "the fourth key", "/v1/keys", has_pending_keys(1)).await?;
     Ok(())
 }

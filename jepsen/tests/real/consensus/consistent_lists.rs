@@ -1,5 +1,5 @@
-//! A list shows the revision that it names, so a client that lists and then follows the events
-//! misses nothing.
+//! Tests that a list response is complete up to the revision that it reports. A client that lists
+//! and then follows the events from that revision therefore misses nothing.
 
 use anyhow::ensure;
 use saltern_jepsen::real::World;
@@ -7,7 +7,7 @@ use saltern_lab::fleet::jobs;
 use saltern_wire::api::{JobPage, Submitted};
 use std::collections::BTreeSet;
 
-/// Jobs that are submitted while a client lists them; they fit into one page.
+/// The number of jobs that are submitted while a client lists them. They all fit into one page.
 const JOBS: usize = 250;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -17,16 +17,18 @@ async fn a_list_holds_every_job_up_to_its_revision_while_jobs_are_submitted() ->
     let mut writer = world.cluster.client(0);
     let mut reader = world.cluster.client(0);
 
+    // Submit jobs in the background, and note the revision at which each was acknowledged.
     let submitting = tokio::spawn(async move {
         let mut acknowledged = Vec::new();
         for _ in 0..JOBS {
-            let answer =
+            let response =
                 writer.post::<_, Submitted>("/v1/jobs", &jobs::for_all("test.ping", &[])).await?;
-            acknowledged.push((answer.revision.0, answer.value.jid));
+            acknowledged.push((response.revision.0, response.value.jid));
         }
         anyhow::Ok(acknowledged)
     });
 
+    // Meanwhile list the jobs repeatedly, and note the revision of each list.
     let mut lists = Vec::new();
     while !submitting.is_finished() {
         let list = reader.get::<JobPage>("/v1/jobs", &format!("limit={JOBS}")).await?;
@@ -36,11 +38,15 @@ async fn a_list_holds_every_job_up_to_its_revision_while_jobs_are_submitted() ->
         ));
     }
 
-    for (written, jid) in submitting.await?? {
-        for (named, listed) in lists.iter().filter(|(named, _)| *named >= written) {
+    // Each job must be in every list whose revision is at least its own.
+    for (job_revision, jid) in submitting.await?? {
+        for (list_revision, listed) in
+            lists.iter().filter(|(list_revision, _)| *list_revision >= job_revision)
+        {
             ensure!(
                 listed.contains(&jid),
-                "the list of revision {named} lacks the job {jid} of revision {written}"
+                "the list of revision {list_revision} lacks the job {jid} of revision \
+                 {job_revision}"
             );
         }
     }

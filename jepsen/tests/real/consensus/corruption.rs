@@ -1,8 +1,9 @@
-//! A master with corrupt data takes no part, the others go on, and it comes back.
+//! Tests that a master with corrupt data stays out of the cluster, that the others continue, and
+//! that it can be brought back.
 //!
-//! For each fault: the master refuses to start (65), names the cause and the command, and is shown
-//! as quarantined; what was acknowledged is there; `rejoin` brings it back under a fresh id as the
-//! third voter, with everything.
+//! For each kind of damage, the master exits with 65, names the cause and the recovery command, and
+//! is listed as quarantined. No acknowledged write is lost. `rejoin` then brings the master back
+//! under a new id, as the third voter and with all data.
 
 use anyhow::{Context, ensure};
 use saltern_jepsen::real::{Wish, World, said};
@@ -12,38 +13,42 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::time::Duration;
 
-/// How long a master may take to end, before the others write some more …
+/// The time to wait for a corrupt master to exit before the test writes more entries through the
+/// others.
 const REFUSE_LOOK: Duration = Duration::from_millis(700);
 
-/// … and how often that: a snapshot is made every 60 entries.
+/// The maximum number of rounds of waiting for a corrupt master's exit and writing ten entries. It
+/// allows for several snapshots, which are made every 60 entries.
 const REFUSE_LOOKS: u32 = 40;
 
-/// What is done to a data directory whose master was killed.
+/// A function that damages the data directory of a killed master.
 type Harm = fn(&Path) -> anyhow::Result<()>;
 
-/// A world in which every acknowledged value of one setting is known.
+/// A cluster of three masters to which the test writes increasing values of one setting.
 struct Fixture {
     world: World,
+    /// The last acknowledged value of the setting `job_ttl_ms`.
     value: u64,
 }
 
 impl Fixture {
     async fn new() -> anyhow::Result<Self> {
-        // Snapshots often, so that there are tables on the disk and not only the log.
+        // Make snapshots often, so that the disk holds table files and not only the log.
         let master_extra = "snapshot_entries: 60\nlog_keep_entries: 20\n".to_owned();
         let world = World::masters_of(Wish { masters: 3, master_extra, ..Wish::default() }).await?;
         Ok(Self { world, value: 60_000 })
     }
 
-    /// Writes, through any of these masters, until so many more values are acknowledged.
+    /// Increments the setting `count` times through any of these `masters`, retrying each write
+    /// until it is acknowledged.
     async fn write(&mut self, masters: &[usize], count: u64) -> anyhow::Result<()> {
         for _ in 0..count {
-            let mut left = 40;
+            let mut attempts_left = 40;
             let value = serde_json::json!(self.value + 1);
             let mut client = self.world.cluster.client_of(masters);
             while let Err(error) = client.put::<_, Value>("/v1/config/job_ttl_ms", &value).await {
-                left -= 1;
-                ensure!(left > 0, "{error}");
+                attempts_left -= 1;
+                ensure!(attempts_left > 0, "{error}");
                 tokio::time::sleep(Duration::from_millis(100)).await;
             }
             self.value += 1;
@@ -51,7 +56,7 @@ impl Fixture {
         Ok(())
     }
 
-    /// Waits until a master holds the last acknowledged value.
+    /// Waits until `master` has the last acknowledged value of the setting.
     async fn holds(&mut self, master: usize) -> anyhow::Result<()> {
         let value = serde_json::json!(self.value);
         let newest = move |settings: &Value| settings["job_ttl_ms"] == value;
@@ -63,61 +68,67 @@ impl Fixture {
         self.world.cluster.fleet.masters[master].data()
     }
 
-    /// Runs `saltern-master COMMAND…` for a master that does not run.
-    fn command(&self, master: usize, words: &[&str]) -> anyhow::Result<Output> {
+    /// Runs `saltern-master ARGS…` with the configuration of a stopped master.
+    fn command(&self, master: usize, args: &[&str]) -> anyhow::Result<Output> {
         let mut command = Command::new(&self.world.cluster.fleet.binaries().master);
-        command.args(words).arg("-c").arg(self.world.cluster.fleet.masters[master].config());
+        command.args(args).arg("-c").arg(self.world.cluster.fleet.masters[master].config());
         Ok(command.output()?)
     }
 
-    /// Starts a harmed master and expects its refusal, at once or when it meets what is wrong: the
-    /// next snapshot reads every table, so the others go on writing. Gives what it said.
+    /// Starts a master with damaged data and checks that it quarantines itself: it must exit with
+    /// 65, print the recovery command and leave a quarantine file. Returns its last log lines.
+    ///
+    /// The master may notice the damage only when its next snapshot reads every table, so this
+    /// keeps writing through the `others` while it waits.
     async fn refuses(&mut self, master: usize, others: &[usize]) -> anyhow::Result<String> {
         self.world.start_master(master)?;
-        let mut ending = None;
+        let mut exit = None;
         for _ in 0..REFUSE_LOOKS {
             let process = self.world.cluster.fleet.masters[master]
                 .process
                 .as_mut()
                 .context("it was started")?;
-            ending = process.wait(REFUSE_LOOK).await;
-            if ending.is_some() {
+            exit = process.wait(REFUSE_LOOK).await;
+            if exit.is_some() {
                 break;
             }
             self.write(others, 10).await?;
         }
 
-        let ending = ending.context("a master with corrupt data goes on running")?;
-        let words = ending.said.join("\n");
+        let exit = exit.context("a master with corrupt data goes on running")?;
+        let log = exit.said.join("\n");
         self.world.cluster.fleet.masters[master].process = None;
-        ensure!(ending.status.code() == Some(65), "it ended with {:?}: {words}", ending.status);
+        ensure!(exit.status.code() == Some(65), "it ended with {:?}: {log}", exit.status);
 
         let command = format!(
             "saltern-master rejoin --config {}",
             self.world.cluster.fleet.masters[master].config().display()
         );
         ensure!(
-            words.contains("It does not vote, serve or replicate") && words.contains(&command),
-            "{words}"
+            log.contains("It does not vote, serve or replicate") && log.contains(&command),
+            "{log}"
         );
         ensure!(
             self.data(master).join("quarantine").is_file(),
             "it is not noted in the data directory"
         );
-        Ok(words)
+        Ok(log)
     }
 
-    /// Brings a quarantined master back and waits until it votes and holds everything. Gives its
-    /// fresh id.
-    async fn comes_back(&mut self, master: usize, asked: usize) -> anyhow::Result<u64> {
-        let before = self.id_of(master, asked).await?;
-        let again = self.command(master, &["run"])?;
+    /// Rejoins a quarantined master and waits until it is a voter with all data. Returns its new
+    /// id, as the healthy master `witness` lists it.
+    async fn comes_back(&mut self, master: usize, witness: usize) -> anyhow::Result<u64> {
+        let old_id = self.id_of(master, witness).await?;
+
+        // A plain start must still be refused.
+        let plain_start = self.command(master, &["run"])?;
         ensure!(
-            again.status.code() == Some(65),
+            plain_start.status.code() == Some(65),
             "it runs although it is quarantined: {}",
-            said(&again)
+            said(&plain_start)
         );
 
+        // `rejoin` replaces the data with an intact copy.
         let output = self.command(master, &["rejoin"])?;
         ensure!(output.status.code() == Some(0), "{}", said(&output));
         let checked = self.command(master, &["check"])?;
@@ -130,16 +141,17 @@ impl Fixture {
         self.world.start_master(master)?;
         self.world.cluster.wait_for_voters(3).await?;
         self.holds(master).await?;
-        let after = self.id_of(master, asked).await?;
-        ensure!(after > before, "its id was {before} and is {after}");
-        Ok(after)
+        let new_id = self.id_of(master, witness).await?;
+        ensure!(new_id > old_id, "its id was {old_id} and is {new_id}");
+        Ok(new_id)
     }
 
-    async fn id_of(&self, master: usize, asked: usize) -> anyhow::Result<u64> {
+    /// Returns the Raft id of `master` in the member list of the master `witness`.
+    async fn id_of(&self, master: usize, witness: usize) -> anyhow::Result<u64> {
         let status = self
             .world
             .cluster
-            .client(asked)
+            .client(witness)
             .get::<ClusterStatus>("/v1/cluster/status", "")
             .await?
             .value;
@@ -149,52 +161,62 @@ impl Fixture {
         Ok(member.id.0)
     }
 
-    /// One fault from beginning to end.
-    async fn suffers(&mut self, what: &str, master: usize, harm: Harm) -> anyhow::Result<()> {
+    /// Kills `master` and applies `damage` to its data. Checks that the damage is detected, that
+    /// the master is quarantined while the others continue, and that it can rejoin. `label` names
+    /// the case in errors.
+    async fn suffers(&mut self, label: &str, master: usize, damage: Harm) -> anyhow::Result<()> {
         let others: Vec<usize> = (0..3).filter(|number| *number != master).collect();
         self.write(&[0, 1, 2], 30).await?;
         self.holds(master).await?;
         self.world.kill_master(master)?;
-        harm(&self.data(master)).with_context(|| what.to_owned())?;
+        damage(&self.data(master)).with_context(|| label.to_owned())?;
+
+        // The offline check must find the damage.
         let checked = self.command(master, &["check"])?;
         ensure!(
             checked.status.code() == Some(65),
-            "{what}: check finds nothing: {}",
+            "{label}: check finds nothing: {}",
             said(&checked)
         );
         ensure!(
             String::from_utf8_lossy(&checked.stdout).contains("corrupt "),
-            "{what}: {}",
+            "{label}: {}",
             said(&checked)
         );
 
-        self.refuses(master, &others).await.with_context(|| what.to_owned())?;
-        self.write(&others, 5).await.with_context(|| format!("{what}: the others go on"))?;
+        // The master must refuse to run, while the others continue and list it as quarantined.
+        self.refuses(master, &others).await.with_context(|| label.to_owned())?;
+        self.write(&others, 5).await.with_context(|| format!("{label}: the others go on"))?;
         let name = self.world.cluster.fleet.masters[master].name.clone();
-        let shown = move |status: &ClusterStatus| {
+        let is_quarantined = move |status: &ClusterStatus| {
             let member = status.members.iter().find(|member| member.name == name);
             member
                 .is_some_and(|member| member.role == "quarantined" && member.quarantined.is_some())
         };
         self.world
             .cluster
-            .wait(others[0], "the quarantine to be shown", "/v1/cluster/status", shown)
+            .wait(others[0], "the quarantine to be shown", "/v1/cluster/status", is_quarantined)
             .await?;
-        self.comes_back(master, others[0]).await.with_context(|| format!("{what}: coming back"))?;
+
+        // After the rejoin, all three masters have the latest value.
+        self.comes_back(master, others[0])
+            .await
+            .with_context(|| format!("{label}: coming back"))?;
         for number in 0..3 {
-            self.holds(number).await.with_context(|| what.to_owned())?;
+            self.holds(number).await.with_context(|| label.to_owned())?;
         }
 
         Ok(())
     }
 }
 
-/// The newest file in `dir` whose name ends so.
-fn newest(dir: &Path, ending: &str) -> anyhow::Result<PathBuf> {
+/// Returns the file in `dir` with the highest name that ends with `suffix`. RocksDB numbers its
+/// files, so this is the newest.
+fn newest(dir: &Path, suffix: &str) -> anyhow::Result<PathBuf> {
     let mut found = Vec::new();
     for entry in std::fs::read_dir(dir)? {
         let entry = entry?;
-        if entry.file_name().to_string_lossy().ends_with(ending) {
+        if entry.file_name().to_string_lossy().ends_with(suffix) {
             found.push((entry.file_name(), entry.path()));
         }
     }
@@ -203,32 +225,33 @@ fn newest(dir: &Path, ending: &str) -> anyhow::Result<PathBuf> {
     found
         .pop()
         .map(|(_, path)| path)
-        .with_context(|| format!("{} holds no file {ending}", dir.display()))
+        .with_context(|| format!("{} holds no file {suffix}", dir.display()))
 }
 
-/// Flips one bit of a file, at so many thousandths of its length.
+/// Flips one bit of a file, at an offset given in thousandths of its length.
 fn flip(path: &Path, thousandths: usize) -> anyhow::Result<()> {
     let mut bytes = std::fs::read(path)?;
     ensure!(!bytes.is_empty(), "{} is empty", path.display());
-    let place = (bytes.len() - 1) * thousandths / 1000;
-    bytes[place] ^= 0x10;
+    let offset = (bytes.len() - 1) * thousandths / 1000;
+    bytes[offset] ^= 0x10;
     Ok(std::fs::write(path, bytes)?)
 }
 
-/// The directory of the live tables: the first word of CURRENT, before its checksum.
+/// Returns the directory of the live tables. Its name is the first word of `state/CURRENT`, before
+/// the checksum.
 fn tables(data: &Path) -> anyhow::Result<PathBuf> {
     let current = std::fs::read_to_string(data.join("state").join("CURRENT"))?;
     let live = current.split_whitespace().next().context("it names the live directory")?;
     Ok(data.join("state").join(live))
 }
 
-/// The MANIFEST of an instance.
+/// Returns the path of the current MANIFEST of the RocksDB instance in `dir`.
 fn manifest(dir: &Path) -> anyhow::Result<PathBuf> {
     let name = std::fs::read_to_string(dir.join("CURRENT"))?;
     Ok(dir.join(name.trim()))
 }
 
-/// Copies a directory of files and directories.
+/// Copies a directory recursively.
 fn copy(from: &Path, to: &Path) -> anyhow::Result<()> {
     std::fs::create_dir_all(to)?;
     for entry in std::fs::read_dir(from)? {
@@ -243,6 +266,7 @@ fn copy(from: &Path, to: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Truncates a file to this many thousandths of its length.
 fn cut(path: &Path, thousandths: u64) -> anyhow::Result<()> {
     let file = std::fs::File::options().write(true).open(path)?;
     Ok(file.set_len(file.metadata()?.len() * thousandths / 1000)?)
@@ -264,8 +288,8 @@ async fn whatever_of_the_log_is_not_what_was_written_is_noticed_and_the_master_c
         ("the mark is gone", 1, |data| Ok(std::fs::remove_file(data.join("mark"))?)),
     ];
 
-    for (what, master, harm) in faults {
-        fixture.suffers(what, master, harm).await?;
+    for (label, master, damage) in faults {
+        fixture.suffers(label, master, damage).await?;
     }
 
     Ok(())
@@ -282,8 +306,9 @@ async fn damaged_tables_a_log_from_yesterday_and_a_first_master_are_no_exception
         .suffers("a bit in a table file", 2, |data| flip(&newest(&tables(data)?, ".sst")?, 300))
         .await?;
 
-    // The first master's credentials name no other master; it finds its peers by the master list
-    // that it kept.
+    // Save a copy of the first master's log, to restore it once it is outdated. The first master is
+    // a special case: its credentials name no other master, so it must find its peers in its stored
+    // master list.
     fixture.write(&[0, 1, 2], 10).await?;
     fixture.holds(0).await?;
     fixture.world.kill_master(0)?;
@@ -291,11 +316,12 @@ async fn damaged_tables_a_log_from_yesterday_and_a_first_master_are_no_exception
     fixture.world.start_master(0)?;
     fixture.world.cluster.wait_for_voters(3).await?;
 
+    // Replace the log with the outdated copy.
     fixture
         .suffers("the log of yesterday", 0, |data| {
-            let world = data.ancestors().nth(2).context("the directory of the world")?;
+            let test_dir = data.ancestors().nth(2).context("the directory of the world")?;
             std::fs::remove_dir_all(data.join("log"))?;
-            copy(&world.join("yesterday"), &data.join("log"))
+            copy(&test_dir.join("yesterday"), &data.join("log"))
         })
         .await
 }

@@ -1,8 +1,8 @@
-//! Data directories kept as fixtures: this version starts on them, serves what they held, and goes
-//! on.
+//! Tests that this version starts on the data directories of earlier versions, serves their
+//! contents and can continue with them.
 //!
-//! A fixture is made once for every released feature level, by `store/tests/fixtures/make-master`,
-//! and never changed.
+//! The directories are stored as fixtures. `store/tests/fixtures/make-master` creates one for each
+//! released feature level, and a fixture is never changed afterwards.
 
 use anyhow::{Context, ensure};
 use saltern_jepsen::real::nemesis::clock;
@@ -16,13 +16,14 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::time::Duration;
 
-/// How long a step may take.
+/// The timeout for each wait on the master's status.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// A minute after the fixtures were made, as libfaketime reads it.
+/// The time one minute after the fixtures were created, in libfaketime's format.
 const MADE: &str = "@2026-12-25 08:54:00";
 
-/// A master on a copy of a fixture. Killed when it is dropped.
+/// A master that runs on a temporary copy of an archived data directory. Dropping this value kills
+/// the master.
 struct Fixture {
     binaries: Binaries,
     home: tempfile::TempDir,
@@ -39,7 +40,8 @@ impl Drop for Fixture {
 }
 
 impl Fixture {
-    /// Unpacks `archive`. `address` is its own, so that no two of them meet.
+    /// Unpacks `archive` into a temporary directory, and configures the master to listen on
+    /// `address`. Each fixture needs its own address, so that parallel tests do not collide.
     fn unpack(archive: &Path, address: &str) -> anyhow::Result<Self> {
         let home = tempfile::Builder::new().prefix("saltern-fixture-").tempdir()?;
         let unpacked =
@@ -53,14 +55,15 @@ impl Fixture {
         Ok(Self { binaries: Binaries::find()?, home, process: None })
     }
 
-    fn master(&self, word: &str) -> Command {
+    /// Returns the command `saltern-master SUBCOMMAND` with this fixture's configuration.
+    fn master(&self, subcommand: &str) -> Command {
         let mut command = Command::new(&self.binaries.master);
-        command.arg(word).arg("-c").arg(self.home.path().join("master.yaml"));
+        command.arg(subcommand).arg("-c").arg(self.home.path().join("master.yaml"));
         command
     }
 
-    /// Starts it on the day on which the fixture was made: results are kept for a day, and would be
-    /// forgotten while they are looked at.
+    /// Starts the master with its clock set to the day on which the fixture was created. Job
+    /// results are retained for one day, so with the real time they would expire during the test.
     fn start(&mut self) -> anyhow::Result<()> {
         let log = std::fs::File::create(self.home.path().join("said"))?;
         let dir = self.home.path().display().to_string();
@@ -71,47 +74,55 @@ impl Fixture {
         Ok(())
     }
 
-    /// Asks it to stop, and waits until it has.
+    /// Sends SIGTERM to the master and waits for it to exit successfully.
     async fn stop(&mut self) -> anyhow::Result<()> {
         let mut process = self.process.take().context("it runs")?;
         let pid = rustix::process::Pid::from_child(&process);
         rustix::process::kill_process(pid, rustix::process::Signal::TERM)?;
-        let ended = tokio::task::spawn_blocking(move || process.wait()).await??;
-        ensure!(ended.success(), "it ended with {ended}: {}", self.said());
+        let exit_status = tokio::task::spawn_blocking(move || process.wait()).await??;
+        ensure!(exit_status.success(), "it ended with {exit_status}: {}", self.said());
         Ok(())
     }
 
+    /// Returns the standard error of the master since its last start.
     fn said(&self) -> String {
         std::fs::read_to_string(self.home.path().join("said")).unwrap_or_default()
     }
 
-    /// What `saltern WORDS -o json` prints.
-    fn ask(&self, words: &[&str]) -> anyhow::Result<Value> {
+    /// Runs `saltern ARGS… -o json` against the master and returns the parsed output.
+    fn ask(&self, args: &[&str]) -> anyhow::Result<Value> {
         let mut command = Command::new(&self.binaries.cli);
         let socket = format!("unix://{}", self.home.path().join("master.sock").display());
-        command.args(words).args(["-o", "json"]).env("SALTERN_SERVER", socket).env("NO_COLOR", "1");
+        command.args(args).args(["-o", "json"]).env("SALTERN_SERVER", socket).env("NO_COLOR", "1");
         let output: Output = command.output()?;
-        ensure!(output.status.success(), "saltern {words:?}: {}\n{}", said(&output), self.said());
+        ensure!(output.status.success(), "saltern {args:?}: {}\n{}", said(&output), self.said());
         Ok(serde_json::from_slice(&output.stdout)?)
     }
 
-    async fn wait(&self, what: &str, met: impl Fn(&Value) -> bool) -> anyhow::Result<Value> {
-        let mut seen = String::new();
-        let look = async {
+    /// Polls the cluster status until it satisfies `condition`, and returns it. `description` names
+    /// the condition in the timeout error.
+    async fn wait(
+        &self,
+        description: &str,
+        condition: impl Fn(&Value) -> bool,
+    ) -> anyhow::Result<Value> {
+        let mut last_seen = String::new();
+        let poll = async {
             loop {
                 match self.ask(&["cluster", "status"]) {
-                    Ok(status) if met(&status) => return status,
-                    Ok(status) => seen = status.to_string(),
-                    Err(error) => seen = error.to_string(),
+                    Ok(status) if condition(&status) => return status,
+                    Ok(status) => last_seen = status.to_string(),
+                    Err(error) => last_seen = error.to_string(),
                 }
                 tokio::time::sleep(Duration::from_millis(100)).await;
             }
         };
 
-        let waited = tokio::time::timeout(PATIENCE, look).await;
-        waited.with_context(|| format!("waited for {what}; last seen: {seen}"))
+        let waited = tokio::time::timeout(PATIENCE, poll).await;
+        waited.with_context(|| format!("waited for {description}; last seen: {last_seen}"))
     }
 
+    /// Fails unless `saltern-master check` finds the data directory intact.
     fn require_sound(&self) -> anyhow::Result<()> {
         let checked = self.master("check").output()?;
         ensure!(checked.status.code() == Some(0), "{}", said(&checked));
@@ -119,20 +130,23 @@ impl Fixture {
     }
 }
 
-/// Everything in `expected` must be in `found`, and be the same: later versions say more.
+/// Returns whether `found` contains everything in `expected`, with equal values. Objects may have
+/// additional fields at any depth, because later versions add fields. Arrays must have the same
+/// length.
 fn holds(found: &Value, expected: &Value) -> bool {
     match (found, expected) {
         (Value::Object(found), Value::Object(expected)) => expected
             .iter()
-            .all(|(name, value)| found.get(name).is_some_and(|held| holds(held, value))),
+            .all(|(name, value)| found.get(name).is_some_and(|actual| holds(actual, value))),
         (Value::Array(found), Value::Array(expected)) => {
             found.len() == expected.len()
-                && found.iter().zip(expected).all(|(held, value)| holds(held, value))
+                && found.iter().zip(expected).all(|(actual, value)| holds(actual, value))
         }
         _ => found == expected,
     }
 }
 
+/// Returns the paths of all archived data directories, sorted by name.
 fn fixtures() -> anyhow::Result<Vec<PathBuf>> {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../store/tests/fixtures");
     let mut found: Vec<PathBuf> =
@@ -157,6 +171,8 @@ async fn a_data_directory_of_every_earlier_version_is_started_on_and_holds_what_
             .wait("a quorum of one", |status| status["quorum"] == true)
             .await
             .with_context(|| format!("{name}"))?;
+
+        // The jobs, keys and settings must be as the earlier version recorded them.
         let jobs = expected["jobs"].as_array().context("jobs")?;
         ensure!(jobs.len() >= 7, "{name}: it held {} jobs", jobs.len());
         for job in jobs {
@@ -165,16 +181,16 @@ async fn a_data_directory_of_every_earlier_version_is_started_on_and_holds_what_
             ensure!(holds(&found, job), "{name}: the job {jid} was {job} and is {found}");
         }
 
-        for (noun, words) in [("keys", ["key", "list"]), ("config", ["config", "get"])] {
-            let found = fixture.ask(&words)?;
+        for (section, args) in [("keys", ["key", "list"]), ("config", ["config", "get"])] {
+            let found = fixture.ask(&args)?;
             ensure!(
-                holds(&found, &expected[noun]),
-                "{name}: {noun} were {} and are {found}",
-                expected[noun]
+                holds(&found, &expected[section]),
+                "{name}: {section} were {} and are {found}",
+                expected[section]
             );
         }
 
-        // It is of this version from here on.
+        // The cluster must upgrade to the current feature level and accept a setting of that level.
         fixture.wait("the feature level to rise", |status| status["level"] == LEVEL).await?;
 
         let set = Command::new(&fixture.binaries.cli)
@@ -186,6 +202,7 @@ async fn a_data_directory_of_every_earlier_version_is_started_on_and_holds_what_
             .output()?;
         ensure!(set.status.success(), "{name}: a setting of this level: {}", said(&set));
 
+        // The upgraded data must be intact, and the setting must survive a restart.
         fixture.stop().await?;
         fixture.require_sound().with_context(|| format!("{name}: after"))?;
         fixture.start()?;
@@ -208,6 +225,7 @@ async fn a_data_directory_of_a_newer_version_is_refused_by_name_and_left_as_it_i
     let archives = fixtures()?;
     let mut fixture = Fixture::unpack(&archives[0], "127.201.9.1")?;
 
+    // Raise the stored feature level, as if a newer version had written the data.
     let data = fixture.home.path().join("data");
     let current = std::fs::read_to_string(data.join("state/CURRENT"))?;
     let live = data.join("state").join(current.split(' ').next().context("a name")?);
@@ -223,6 +241,7 @@ async fn a_data_directory_of_a_newer_version_is_refused_by_name_and_left_as_it_i
         kv.flush()?;
     }
 
+    // Both `check` and `run` must exit with 78 (configuration error) and explain the reason.
     let checked = fixture.master("check").output()?;
     ensure!(checked.status.code() == Some(78), "{}", said(&checked));
     ensure!(
@@ -233,22 +252,22 @@ async fn a_data_directory_of_a_newer_version_is_refused_by_name_and_left_as_it_i
 
     fixture.start()?;
     let mut process = fixture.process.take().context("it was started")?;
-    let ended = tokio::task::spawn_blocking(move || process.wait()).await??;
-    let words = fixture.said();
-    ensure!(ended.code() == Some(78), "it ended with {ended}: {words}");
+    let exit_status = tokio::task::spawn_blocking(move || process.wait()).await??;
+    let log = fixture.said();
+    ensure!(exit_status.code() == Some(78), "it ended with {exit_status}: {log}");
 
-    let needs = format!("feature level {}", LEVEL + 1);
-    let knows = format!("knows up to level {LEVEL}");
+    let required_level = format!("feature level {}", LEVEL + 1);
+    let supported_level = format!("knows up to level {LEVEL}");
     for part in [
-        needs.as_str(),
-        knows.as_str(),
+        required_level.as_str(),
+        supported_level.as_str(),
         "Nothing is damaged",
         "install a version on this machine that knows",
     ] {
-        ensure!(words.contains(part), "{part:?} is not said: {words}");
+        ensure!(log.contains(part), "{part:?} is not said: {log}");
     }
 
-    ensure!(!data.join("quarantine").exists(), "it was called corrupt: {words}");
+    ensure!(!data.join("quarantine").exists(), "it was called corrupt: {log}");
     Ok(())
 }
 

@@ -1,8 +1,8 @@
-//! A disk that is full or takes no writes: named refusals, nothing lost, the others go on, and free
-//! space alone brings it back.
+//! Tests of a master whose disk is full or read-only. It rejects writes with a clear error, nothing
+//! is lost, and the other masters continue. Freeing space is enough for it to recover.
 //!
-//! The first test needs no privileges: its reserve is larger than any disk. The others mount a
-//! small file system in a mount namespace of their own.
+//! The first test needs no privileges, because it configures a reserve that is larger than any
+//! disk. The others mount a small file system in their own mount namespace.
 
 use crate::support::namespace;
 use anyhow::{Context, ensure};
@@ -13,22 +13,25 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-/// How long something that happens by itself may take.
+/// The maximum time for a master to react by itself, for example to notice a full disk or to exit.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// The size of the small file system, in MiB: the write-ahead log alone reserves some 70 of them
-/// for itself.
+/// The size of the small test file system, in MiB. The write-ahead log alone preallocates about 70
+/// MiB.
 const VOLUME_MIB: u64 = 320;
 
-/// What is left of it when it is full, in bytes: below an eighth of the reserve of 32 MiB.
+/// The free space left on the full test file system, in bytes. It is less than an eighth of the 32
+/// MiB reserve.
 const LEFT_BYTES: u64 = 3 * 1024 * 1024 / 2;
 
-/// How long a master stands still: its upkeep, which writes tables every 30 s, is due when it
-/// wakes.
+/// The time for which a master is paused. Its maintenance task flushes the tables every 30 s, so a
+/// flush is due when the master resumes.
 const FROZEN: Duration = Duration::from_secs(31);
 
+/// A cluster of three masters to which the test writes increasing values of one setting.
 struct Fixture {
     world: World,
+    /// The last acknowledged value of the setting `job_ttl_ms`.
     value: u64,
 }
 
@@ -41,15 +44,16 @@ impl Fixture {
         Ok(Self { world, value: 60_000 })
     }
 
-    /// Writes through these masters until so many more values are acknowledged.
+    /// Increments the setting `count` times through any of these `masters`, retrying each write
+    /// until it is acknowledged.
     async fn write(&mut self, masters: &[usize], count: u64) -> anyhow::Result<()> {
         let mut client = self.world.cluster.client_of(masters);
         for _ in 0..count {
-            let mut left = 60;
+            let mut attempts_left = 60;
             let value = serde_json::json!(self.value + 1);
             while let Err(error) = client.put::<_, Value>("/v1/config/job_ttl_ms", &value).await {
-                left -= 1;
-                ensure!(left > 0, "{error}");
+                attempts_left -= 1;
+                ensure!(attempts_left > 0, "{error}");
                 tokio::time::sleep(Duration::from_millis(100)).await;
             }
             self.value += 1;
@@ -57,6 +61,7 @@ impl Fixture {
         Ok(())
     }
 
+    /// Waits until `master` has the last acknowledged value of the setting.
     async fn holds(&mut self, master: usize) -> anyhow::Result<()> {
         let value = serde_json::json!(self.value);
         let newest = move |settings: &Value| settings["job_ttl_ms"] == value;
@@ -64,26 +69,28 @@ impl Fixture {
         Ok(())
     }
 
-    /// A write through a master without room is refused with 75, and says whose disk, where, and
-    /// what to do.
+    /// Checks that a write through `master` fails because its disk is full. The CLI must exit with
+    /// 75 and name the master, its data directory and the remedy.
     fn is_refused_by_name(&self, master: usize) -> anyhow::Result<()> {
         let output = self.world.saltern(&[master], &["config", "set", "job_ttl_ms", "70000"])?;
-        let words = said(&output);
-        ensure!(output.status.code() == Some(75), "{words}");
+        let printed = said(&output);
+        ensure!(output.status.code() == Some(75), "{printed}");
 
         let member = &self.world.cluster.fleet.masters[master];
-        for word in [
+        for expected in [
             &format!("the disk of {} is exhausted", member.name),
             &member.data().display().to_string(),
             "make room",
         ] {
-            ensure!(words.contains(word), "it does not say {word:?}: {words}");
+            ensure!(printed.contains(expected), "it does not say {expected:?}: {printed}");
         }
         Ok(())
     }
 
+    /// Waits until a write through `master` fails with the full-disk error. After a timeout,
+    /// returns the result of one last check.
     async fn until_refused_by_name(&self, master: usize) -> anyhow::Result<()> {
-        let patience = tokio::time::timeout(PATIENCE, async {
+        let polling = tokio::time::timeout(PATIENCE, async {
             loop {
                 match self.is_refused_by_name(master) {
                     Ok(()) => return,
@@ -91,36 +98,37 @@ impl Fixture {
                 }
             }
         });
-        if patience.await.is_err() { self.is_refused_by_name(master) } else { Ok(()) }
+        if polling.await.is_err() { self.is_refused_by_name(master) } else { Ok(()) }
     }
 
     fn data(&self, master: usize) -> PathBuf {
         self.world.cluster.fleet.masters[master].data()
     }
 
-    /// Makes `wanted` the leader, if a few elections can.
-    async fn let_lead(&mut self, wanted: usize) -> anyhow::Result<()> {
+    /// Tries to make `candidate` the leader by killing and restarting the current leader, up to
+    /// four times. Succeeds even if another master still leads.
+    async fn let_lead(&mut self, candidate: usize) -> anyhow::Result<()> {
         for _ in 0..4 {
-            let leader = self.world.leader(wanted).await?;
-            if leader == wanted {
+            let leader = self.world.leader(candidate).await?;
+            if leader == candidate {
                 return Ok(());
             }
 
             self.world.kill_master(leader)?;
-            self.write(&[wanted], 1).await?;
+            self.write(&[candidate], 1).await?;
             self.world.start_master(leader)?;
             self.world.cluster.wait_for_voters(3).await?;
         }
         Ok(())
     }
 
-    /// Waits until a master has ended by itself, and gives its exit code and last words.
+    /// Waits until `master` exits by itself, and returns its exit code and last log lines.
     async fn ends(&mut self, master: usize) -> anyhow::Result<(Option<i32>, String)> {
         let process =
             self.world.cluster.fleet.masters[master].process.as_mut().context("it runs")?;
-        let ending = process.wait(PATIENCE).await.context("it goes on running")?;
+        let exit = process.wait(PATIENCE).await.context("it goes on running")?;
         self.world.cluster.fleet.masters[master].process = None;
-        Ok((ending.status.code(), ending.said.join("\n")))
+        Ok((exit.status.code(), exit.said.join("\n")))
     }
 }
 
@@ -132,7 +140,7 @@ async fn a_master_below_its_reserve_refuses_by_name_and_the_others_go_on() -> an
     let config = fixture.world.cluster.fleet.masters[1].config();
     let text = std::fs::read_to_string(&config)?;
 
-    // More than any disk has free.
+    // Restart one master with a reserve that is larger than the free space of any disk.
     std::fs::write(&config, text.replace("disk_reserve_mib: 32", "disk_reserve_mib: 1000000000"))?;
     fixture.world.start_master(1)?;
     fixture.until_refused_by_name(1).await?;
@@ -141,30 +149,31 @@ async fn a_master_below_its_reserve_refuses_by_name_and_the_others_go_on() -> an
         fixture.holds(number).await?;
     }
 
-    let metrics = fixture.world.cluster.fleet.masters[1]
+    // The master keeps running while it rejects writes.
+    let exit = fixture.world.cluster.fleet.masters[1]
         .process
         .as_mut()
         .and_then(|process| process.ending());
-    ensure!(metrics.is_none(), "it ended: {metrics:?}");
+    ensure!(exit.is_none(), "it ended: {exit:?}");
 
-    // It took nothing meanwhile, and takes everything once the reserve is what the disk can give.
+    // The master stored nothing in the meantime. It catches up once its reserve is normal again.
     fixture.world.kill_master(1)?;
     std::fs::write(&config, text)?;
     fixture.world.start_master(1)?;
     fixture.holds(1).await
 }
 
-/// A small file system in a file.
+/// A small ext4 file system in an image file, mounted through a loop device.
 struct Volume {
     image: PathBuf,
     at: PathBuf,
 }
 
 impl Volume {
-    fn make(image: PathBuf, at: PathBuf) -> anyhow::Result<Self> {
+    fn make(image: PathBuf, mount_point: PathBuf) -> anyhow::Result<Self> {
         std::fs::File::create(&image)?.set_len(VOLUME_MIB * 1024 * 1024)?;
         run("mkfs.ext4", &["-q", "-F", "-m", "0", &image.display().to_string()])?;
-        let volume = Self { image, at };
+        let volume = Self { image, at: mount_point };
         volume.mount()?;
         Ok(volume)
     }
@@ -180,7 +189,8 @@ impl Volume {
         run("umount", &[&self.at.display().to_string()])
     }
 
-    /// Fills it up to [`LEFT_BYTES`].
+    /// Fills the file system with one file until only [`FULL_DISK_FREE_BYTES`] are free. Returns
+    /// the path of that file.
     fn fill(&self) -> anyhow::Result<PathBuf> {
         let ballast = self.at.join("ballast.tmp~");
         let free = free_bytes(&self.at)?;
@@ -197,14 +207,14 @@ impl Volume {
 
 impl Drop for Volume {
     fn drop(&mut self) {
-        // It goes with the mount namespace at the latest.
+        // If this fails, the mount still disappears with the mount namespace.
         let _ = run("umount", &["-l", &self.at.display().to_string()]);
     }
 }
 
-/// What `df` says is free, in bytes.
-fn free_bytes(at: &Path) -> anyhow::Result<u64> {
-    let output = Command::new("df").args(["-B1", "--output=avail"]).arg(at).output()?;
+/// Returns the free space of the file system at `mount_point`, in bytes, as `df` reports it.
+fn free_bytes(mount_point: &Path) -> anyhow::Result<u64> {
+    let output = Command::new("df").args(["-B1", "--output=avail"]).arg(mount_point).output()?;
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     text.lines()
         .nth(1)
@@ -219,34 +229,37 @@ fn run(program: &str, arguments: &[&str]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Moves the second master's data to a small disk of its own.
+/// Moves the second master's data directory to a new small file system, and restarts that master.
 async fn move_to_small_disk(fixture: &mut Fixture) -> anyhow::Result<Volume> {
     fixture.world.kill_master(1)?;
     let data = fixture.data(1);
-    let kept = fixture.world.dir.path().join("kept");
-    std::fs::rename(&data, &kept)?;
+    let original_data = fixture.world.dir.path().join("kept");
+    std::fs::rename(&data, &original_data)?;
     std::fs::create_dir(&data)?;
     let volume = Volume::make(fixture.world.dir.path().join("volume.img"), data.clone())?;
-    run("cp", &["-a", &format!("{}/.", kept.display()), &data.display().to_string()])?;
+    run("cp", &["-a", &format!("{}/.", original_data.display()), &data.display().to_string()])?;
     fixture.world.start_master(1)?;
     fixture.world.cluster.wait_for_voters(3).await?;
     Ok(volume)
 }
 
-/// Runs this test again in a mount namespace of its own. `None`: this is that run.
+/// Runs the named `test` again in a child process with its own mount namespace.
+///
+/// Returns `Some` once the child has passed, so the caller should return. Returns `None` in the
+/// child itself, where the caller should run the test's body.
 fn in_namespace(test: &str) -> anyhow::Result<Option<()>> {
     if namespace::is_inside() {
         return Ok(None);
     }
 
-    let may = |output: std::io::Result<std::process::Output>| {
+    let succeeded = |output: std::io::Result<std::process::Output>| {
         output.is_ok_and(|output| output.status.success())
     };
     let dir = tempfile::tempdir()?;
     let mount = format!("mount -t tmpfs none {}", dir.path().display());
-    let mounts = may(Command::new("unshare").args(["-m", "sh", "-c", &mount]).output());
+    let can_mount = succeeded(Command::new("unshare").args(["-m", "sh", "-c", &mount]).output());
     ensure!(
-        mounts,
+        can_mount,
         "this user may not mount file systems (unshare -m): `ops/test` leaves this test out there"
     );
     namespace::run_inside("-m", test).map(Some)
@@ -265,36 +278,41 @@ async fn a_full_disk_refuses_by_name_and_recovers_and_one_that_takes_nothing_end
     let volume = move_to_small_disk(&mut fixture).await?;
     fixture.let_lead(1).await?;
 
-    let process = fixture.world.cluster.fleet.masters[1].process.as_ref().context("it runs")?.id();
+    // Fill the disk. Its master must reject writes and must not lead, while the others continue.
+    let pid = fixture.world.cluster.fleet.masters[1].process.as_ref().context("it runs")?.id();
     let ballast = volume.fill()?;
     fixture.until_refused_by_name(1).await?;
     fixture.write(&[0, 2], 20).await?;
     ensure!(fixture.world.leader(0).await? != 1, "a master without room does not lead");
 
     fixture.is_refused_by_name(1)?;
+
+    // After space is freed, the same process must catch up and accept writes again.
     std::fs::remove_file(ballast)?;
     fixture.holds(1).await?;
     fixture.write(&[1], 5).await?;
-    let same = fixture.world.cluster.fleet.masters[1].process.as_ref().map(|process| process.id());
-    ensure!(same == Some(process), "it recovered by a restart, not by itself");
+    let current_pid = fixture.world.cluster.fleet.masters[1].process.as_ref().map(|pid| pid.id());
+    ensure!(current_pid == Some(pid), "it recovered by a restart, not by itself");
 
     takes_nothing(&mut fixture, &volume).await
 }
 
-/// The file system turns read-only under a running master, as the kernel makes it after an error of
-/// the disk.
+/// Makes the file system read-only under the running second master, as the kernel does after a disk
+/// error. Checks that the master exits with 74 (I/O error), and that it recovers after a remount.
 async fn takes_nothing(fixture: &mut Fixture, volume: &Volume) -> anyhow::Result<()> {
     let data = volume.at.display().to_string();
     run("mount", &["-o", "remount,ro,abort", &data])
         .or_else(|_| run("mount", &["-o", "remount,abort", &data]))?;
     fixture.write(&[0, 2], 5).await?;
-    let (code, words) = fixture.ends(1).await?;
-    ensure!(code == Some(74) && words.contains(&data), "{code:?}: {words}");
+    let (code, log) = fixture.ends(1).await?;
+    ensure!(code == Some(74) && log.contains(&data), "{code:?}: {log}");
 
+    // The master also refuses to start on the read-only disk.
     fixture.world.start_master(1)?;
-    let (code, words) = fixture.ends(1).await?;
-    ensure!(code == Some(74) && words.contains(&data), "at the start {code:?}: {words}");
+    let (code, log) = fixture.ends(1).await?;
+    ensure!(code == Some(74) && log.contains(&data), "at the start {code:?}: {log}");
 
+    // After a remount it catches up with the writes that it missed.
     fixture.write(&[0, 2], 5).await?;
     volume.unmount()?;
     volume.mount()?;
@@ -319,11 +337,13 @@ async fn a_full_disk_under_a_frozen_master_needs_nothing_but_room() -> anyhow::R
 
     let mut fixture = Fixture::new().await?;
 
-    // Upkeep writes the tables of jobs only.
+    // Run a job, because the maintenance task flushes only the tables of jobs.
     fixture.world.cluster.add_minions(&mut |_| {}).await?;
     let volume = move_to_small_disk(&mut fixture).await?;
     jobs::run(&mut fixture.world.cluster.client(1), &jobs::for_all("test.ping", &[]), PATIENCE)
         .await?;
+
+    // Pause the master and fill its disk. Wait until its next flush is due.
     let process = fixture.world.cluster.fleet.masters[1].process.take().context("it runs")?;
     ensure!(process.freeze_whole(PATIENCE).await, "it does not stand still");
 
@@ -331,11 +351,13 @@ async fn a_full_disk_under_a_frozen_master_needs_nothing_but_room() -> anyhow::R
     fixture.write(&[0, 2], 20).await?;
     tokio::time::sleep(FROZEN).await;
 
-    // To the last byte, and last of all: the file system gives back room when it writes what it had
-    // delayed.
-    let mut rest = std::fs::File::options().append(true).open(&ballast)?;
-    while std::io::Write::write_all(&mut rest, &[1; 1024]).is_ok() {}
-    drop(rest);
+    // Fill the disk to the last byte just before the master resumes. The file system frees some
+    // space when it performs its delayed writes, so this cannot be done earlier.
+    let mut ballast_file = std::fs::File::options().append(true).open(&ballast)?;
+    while std::io::Write::write_all(&mut ballast_file, &[1; 1024]).is_ok() {}
+    drop(ballast_file);
+
+    // The resumed master must notice the full disk, and recover once the space is freed.
     process.thaw();
     let noticed = async {
         while !process.said().contains("is exhausted") {

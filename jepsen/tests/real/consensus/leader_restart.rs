@@ -1,12 +1,13 @@
-//! What crashes once showed. The crashes themselves are a mix: `saltern-jepsen real --mix crashes`.
+//! A regression test for a bug that crash testing found. The crash tests themselves run with
+//! `saltern-jepsen real --mix crashes`.
 
 use saltern_jepsen::real::World;
 use saltern_wire::api::ClusterStatus;
 use std::time::Duration;
 
-/// A leader that died may have sent entries that are not in its own log. Leading on in its old term
-/// it would give their positions to other entries, and the masters would hold different truths: the
-/// mix `crashes` found jobs that one master lacked.
+/// A leader that crashed may have sent entries that never reached its own log. If it continued to
+/// lead in its old term, it would reuse their indexes for other entries, and the masters' states
+/// would diverge. The `crashes` mix found this as jobs that one master lacked.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_that_comes_back_does_not_lead_on_in_its_old_term() -> anyhow::Result<()> {
     let mut world = World::up(3, 0).await?;
@@ -18,6 +19,8 @@ async fn a_leader_that_comes_back_does_not_lead_on_in_its_old_term() -> anyhow::
         .await?
         .value
         .term;
+
+    // Kill all masters, and restart them with the old leader first.
     for number in 0..3 {
         world.kill_master(number)?;
     }

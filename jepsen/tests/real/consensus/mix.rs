@@ -1,17 +1,19 @@
-//! Mixes of workloads and nemeses on hosts of their own, short: `saltern-jepsen real` is run as a
-//! person runs it. The long form is `jepsen/campaign`.
+//! Short runs of the Jepsen mixes (named sets of workloads and faults), with each master on its own
+//! network host. Each test runs `saltern-jepsen real` as a user would. `jepsen/campaign` is the
+//! long form.
 //!
-//! A machine that allows no namespaces or mounts cannot run them, and then they fail with the
-//! reason: a test that returned would count as passed. `ops/test` asks beforehand, leaves them out
-//! there and says so.
+//! On a machine that allows no namespaces or mounts, these tests fail with the reason, because
+//! returning early would count as a pass. `ops/test` detects such a machine beforehand, skips these
+//! tests and reports that.
 
 use std::process::Command;
 
-/// How long the clients of one mix work, in seconds; bringing up and the last look come on top.
+/// The time for which the clients of one mix run, in seconds. Start-up and the final reads take
+/// extra time.
 const SECONDS: u32 = 30;
 
-/// Runs a mix and requires that it passes.
-fn holds(mix: &str, seed: u32, more: &[&str]) {
+/// Runs the Jepsen mix named `mix` on real processes, and asserts that its verdict is `pass`.
+fn holds(mix: &str, seed: u32, extra_args: &[&str]) {
     let mut command = Command::new(env!("CARGO_BIN_EXE_saltern-jepsen"));
     command
         .args([
@@ -23,19 +25,20 @@ fn holds(mix: &str, seed: u32, more: &[&str]) {
             "--seconds",
             &SECONDS.to_string(),
         ])
-        .args(more);
+        .args(extra_args);
     let output = command.output().expect("the program that cargo built runs");
-    let out = String::from_utf8_lossy(&output.stdout);
-    let err = String::from_utf8_lossy(&output.stderr);
-    println!("{out}");
-    assert!(output.status.success(), "{mix}: {}\n{err}", output.status);
+    let stdout = String::from_utf8_lossy(&output.stdout);
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    println!("{stdout}");
+    assert!(output.status.success(), "{mix}: {}\n{stderr}", output.status);
 
     let summary: serde_json::Value =
-        serde_json::from_str(out.lines().last().unwrap_or_default()).expect("a summary");
-    assert_eq!(summary["verdict"], "pass", "{err}");
+        serde_json::from_str(stdout.lines().last().unwrap_or_default()).expect("a summary");
+    assert_eq!(summary["verdict"], "pass", "{stderr}");
 }
 
-/// `ops/test` leaves these out by the name of this module where they cannot run.
+/// The tests that need network namespaces. `ops/test` skips them by this module's name on machines
+/// where they cannot run.
 mod on_hosts_of_their_own {
     use super::holds;
 

@@ -1,4 +1,5 @@
-//! The replicated log and its storage: quorum, snapshots, damaged and full disks, regions.
+//! Tests of the replicated log and its storage: quorum, snapshots, damaged and full disks, and
+//! regions.
 
 mod consistent_lists;
 mod corruption;

@@ -1,4 +1,5 @@
-//! Without a majority nothing is acknowledged, and clients are told why.
+//! Tests of the loss of masters. Without a majority no write is acknowledged, and clients get the
+//! reason.
 
 use saltern_jepsen::real::{Wish, World, said};
 use saltern_lab::fleet::jobs;
@@ -10,9 +11,11 @@ use std::time::Duration;
 async fn two_of_three_masters_gone_writes_are_refused_reads_say_they_are_stale_and_one_back_heals()
 -> anyhow::Result<()> {
     let mut world = World::masters_of(Wish { masters: 3, minions: 4, ..Wish::default() }).await?;
-    let pin = world.cluster.ca_fingerprint.clone();
+
+    // Start four minions and accept three of their keys.
+    let ca_fingerprint = world.cluster.ca_fingerprint.clone();
     for number in 0..4 {
-        world.cluster.fleet.write_minion(number, &pin)?;
+        world.cluster.fleet.write_minion(number, &ca_fingerprint)?;
         world.cluster.fleet.start_minion(number)?;
     }
 
@@ -25,14 +28,17 @@ async fn two_of_three_masters_gone_writes_are_refused_reads_say_they_are_stale_a
 
     world.cluster.wait_for_connected(0, 3).await?;
     let leader = world.leader(0).await?;
-    let left = (leader + 1) % 3;
-    world.cluster.wait_for_connected(left, 3).await?;
-    for number in (0..3).filter(|number| *number != left) {
+    let survivor = (leader + 1) % 3;
+    world.cluster.wait_for_connected(survivor, 3).await?;
+
+    // Kill two of the three masters, including the leader.
+    for number in (0..3).filter(|number| *number != survivor) {
         world.kill_master(number)?;
     }
 
+    // Writes fail with exit code 75 (temporary failure).
     for arguments in [vec!["run", "*", "test.ping"], vec!["key", "accept", "minion-4"]] {
-        let output = world.saltern(&[left], &arguments)?;
+        let output = world.saltern(&[survivor], &arguments)?;
         assert_eq!(output.status.code(), Some(75), "{arguments:?}: {}", said(&output));
         assert!(
             String::from_utf8_lossy(&output.stderr).contains("no quorum"),
@@ -41,7 +47,8 @@ async fn two_of_three_masters_gone_writes_are_refused_reads_say_they_are_stale_a
         );
     }
 
-    let listed = world.saltern(&[left], &["job", "list"])?;
+    // Reads succeed, with a warning.
+    let listed = world.saltern(&[survivor], &["job", "list"])?;
     assert_eq!(listed.status.code(), Some(0), "{}", said(&listed));
     assert!(
         String::from_utf8_lossy(&listed.stderr).contains("no quorum"),
@@ -49,14 +56,15 @@ async fn two_of_three_masters_gone_writes_are_refused_reads_say_they_are_stale_a
         said(&listed)
     );
 
-    let back = (left + 1) % 3;
-    world.start_master(back)?;
+    // One restarted master restores the quorum, and jobs run again.
+    let restarted = (survivor + 1) % 3;
+    world.start_master(restarted)?;
     world
         .cluster
-        .wait(left, "a quorum", "/v1/cluster/status", |status: &ClusterStatus| status.quorum)
+        .wait(survivor, "a quorum", "/v1/cluster/status", |status: &ClusterStatus| status.quorum)
         .await?;
-    world.cluster.wait_for_connected(left, 3).await?;
-    let mut client = world.cluster.client_of(&[left, back]);
+    world.cluster.wait_for_connected(survivor, 3).await?;
+    let mut client = world.cluster.client_of(&[survivor, restarted]);
     let view =
         jobs::run(&mut client, &jobs::for_all("test.ping", &[]), Duration::from_secs(30)).await?;
     assert_eq!(view.returns.len(), 3, "{:?}", view.missing);
@@ -70,31 +78,32 @@ async fn a_master_that_missed_more_than_the_retained_log_catches_up_by_snapshot(
     let mut world =
         World::of(Wish { masters: 3, minions: 1, master_extra, ..Wish::default() }).await?;
     let leader = world.leader(0).await?;
-    let away = (leader + 1) % 3;
-    world.kill_master(away)?;
+    let offline = (leader + 1) % 3;
+    world.kill_master(offline)?;
 
+    // Write 700 entries, so that the others purge those that the offline master lacks.
     let mut client = world.cluster.client_of(&[leader, (leader + 2) % 3]);
     for value in 60_000..60_700_u64 {
-        // On a busy machine two masters out of three may lose each other for a moment; the write is
-        // asked for again.
-        let mut left = 20;
+        // On a busy machine the two remaining masters may briefly lose contact, so retry.
+        let mut attempts_left = 20;
         while let Err(error) =
             client.put::<_, Value>("/v1/config/job_ttl_ms", &serde_json::json!(value)).await
         {
-            left -= 1;
-            anyhow::ensure!(left > 0, "{error}");
+            attempts_left -= 1;
+            anyhow::ensure!(attempts_left > 0, "{error}");
             tokio::time::sleep(Duration::from_millis(250)).await;
         }
     }
 
-    world.start_master(away)?;
+    world.start_master(offline)?;
     let caught_up = |settings: &Value| settings["job_ttl_ms"] == serde_json::json!(60_699);
-    world.cluster.wait(away, "the newest setting", "/v1/config", caught_up).await?;
-    let log = std::fs::read_to_string(world.cluster.fleet.masters[away].dir.join("log"))?;
+    world.cluster.wait(offline, "the newest setting", "/v1/config", caught_up).await?;
+    let log = std::fs::read_to_string(world.cluster.fleet.masters[offline].dir.join("log"))?;
     assert!(log.contains("installed a snapshot"), "it came by snapshot, not by the log:\n{log}");
 
+    // The master that caught up can run jobs again.
     let view = jobs::run(
-        &mut world.cluster.client(away),
+        &mut world.cluster.client(offline),
         &jobs::for_all("test.ping", &[]),
         Duration::from_secs(30),
     )
@@ -106,6 +115,8 @@ async fn a_master_that_missed_more_than_the_retained_log_catches_up_by_snapshot(
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_first_status_after_the_loss_of_a_master_shows_no_tolerance() -> anyhow::Result<()> {
     let mut world = World::masters_of(Wish { masters: 3, ..Wish::default() }).await?;
+
+    // Lose each master in turn, by killing or by pausing it.
     for (lost, freezes) in [(2, false), (1, true), (0, false)] {
         world.cluster.wait_for_voters(3).await?;
         let process = world.cluster.fleet.masters[lost].process.as_ref().expect("it runs");
@@ -115,10 +126,11 @@ async fn the_first_status_after_the_loss_of_a_master_shows_no_tolerance() -> any
             world.kill_master(lost)?;
         }
 
-        for asked in (0..3).filter(|asked| *asked != lost) {
+        // The very next status of each other master must already show the loss.
+        for other in (0..3).filter(|other| *other != lost) {
             let status = world
                 .cluster
-                .client(asked)
+                .client(other)
                 .get::<ClusterStatus>("/v1/cluster/status", "")
                 .await?
                 .value;

@@ -1,6 +1,7 @@
-//! Three masters, 100 ms from each other: how long a commit takes, that no leader is elected
-//! without need, that a profile which does not fit is refused, that the forecast of a loss comes
-//! true, and that the region which is to lead gets the leadership back.
+//! Tests of three masters in regions that are at least 100 ms apart. They check the commit latency,
+//! that there is no needless election, and that an unsuitable timing profile is rejected. They also
+//! check that the forecast for the loss of a region is right, and that the preferred region gets
+//! the leadership back.
 
 use saltern_cli::demo::regions::foretold;
 use saltern_jepsen::real::{Wish, World, eventually, said};
@@ -18,11 +19,14 @@ use saltern_wire::settings::Settings;
 use saltern_wire::target::TargetKind;
 use std::time::Duration;
 
+/// The simulated round-trip time between two regions.
 const ROUND_TRIP: Duration = Duration::from_millis(100);
 
-/// The first region is 100 ms from the other two. Those are farther from each other than two
-/// heartbeats' worth of handshakes: what a leader of theirs dials takes longer than openraft waits
-/// for a heartbeat.
+/// Starts three masters in the regions `eu`, `us` and `ap`, with `master_extra` added to their
+/// configuration.
+///
+/// `eu` is 100 ms from the other two, which are 220 ms from each other. At that distance, the
+/// handshakes for a new connection take longer than openraft waits for a heartbeat.
 async fn far_apart(master_extra: &str) -> anyhow::Result<World> {
     let regions = ["eu", "us", "ap"].map(str::to_owned).to_vec();
     let mut distances = Distances::equal(ROUND_TRIP);
@@ -39,34 +43,38 @@ async fn far_apart(master_extra: &str) -> anyhow::Result<World> {
     .await
 }
 
-async fn status(world: &World, asked: usize) -> anyhow::Result<ClusterStatus> {
-    Ok(world.cluster.client(asked).get::<ClusterStatus>("/v1/cluster/status", "").await?.value)
+async fn status(world: &World, master: usize) -> anyhow::Result<ClusterStatus> {
+    Ok(world.cluster.client(master).get::<ClusterStatus>("/v1/cluster/status", "").await?.value)
 }
 
-/// Waits until `met` at master `asked`; silence and refusals are looked at again.
+/// Polls the cluster status of `master` until it satisfies `condition`, and returns it. Failed
+/// requests are retried. `description` names the condition in the timeout error.
 async fn until(
     world: &World,
-    asked: usize,
-    what: &str,
-    within: Duration,
-    met: impl Fn(&ClusterStatus) -> bool,
+    master: usize,
+    description: &str,
+    limit: Duration,
+    condition: impl Fn(&ClusterStatus) -> bool,
 ) -> anyhow::Result<ClusterStatus> {
-    let mut seen = String::from("nothing");
-    let look = async {
+    let mut last_seen = String::from("nothing");
+    let poll = async {
         loop {
-            match status(world, asked).await {
-                Ok(status) if met(&status) => return status,
-                Ok(status) => seen = format!("{status:?}"),
-                Err(error) => seen = error.to_string(),
+            match status(world, master).await {
+                Ok(status) if condition(&status) => return status,
+                Ok(status) => last_seen = format!("{status:?}"),
+                Err(error) => last_seen = error.to_string(),
             }
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
     };
 
-    let found = tokio::time::timeout(within, look).await;
-    found.map_err(|_| anyhow::anyhow!("waited {within:?} for {what} in vain; last seen: {seen}"))
+    let found = tokio::time::timeout(limit, poll).await;
+    found.map_err(|_| {
+        anyhow::anyhow!("waited {limit:?} for {description} in vain; last seen: {last_seen}")
+    })
 }
 
+/// Returns whether the leader is in `region`.
 fn leads_in(status: &ClusterStatus, region: &str) -> bool {
     let leader = status.members.iter().find(|member| Some(&member.name) == status.leader.as_ref());
     leader.is_some_and(|member| member.region == region)
@@ -80,19 +88,22 @@ fn voters(status: &ClusterStatus) -> usize {
         .count()
 }
 
+/// Returns whether all masters run with the `geo` timing profile, are reachable and have a quorum.
 fn runs_geo(status: &ClusterStatus) -> bool {
     let timing = status.timing.as_ref();
-    let all = timing.is_some_and(|timing| {
+    let all_use_geo = timing.is_some_and(|timing| {
         timing.timing == Profile::Geo && timing.mismatched_masters.is_empty()
     });
-    all && status.quorum && status.members.iter().all(|member| member.reachable)
+    all_use_geo && status.quorum && status.members.iter().all(|member| member.reachable)
 }
 
+/// Returns whether the reporting master has at least 20 round-trip samples for each of its two
+/// peers.
 fn is_measured(status: &ClusterStatus) -> bool {
     status
         .members
         .iter()
-        .filter(|member| member.round_trip.is_some_and(|way| way.count >= 20))
+        .filter(|member| member.round_trip.is_some_and(|round_trip| round_trip.count >= 20))
         .count()
         == 2
 }
@@ -101,8 +112,8 @@ fn is_measured(status: &ClusterStatus) -> bool {
 async fn a_cluster_over_three_regions_does_what_was_foretold() -> anyhow::Result<()> {
     let clock = SystemClock::new();
 
-    // The configuration says nothing about distance: the first master begins as in one site, and
-    // all of them start anew, one after the other, once it is known how far they are apart.
+    // The configuration names no timing profile, so the first master starts with the one for a
+    // single site. Once the latencies are measured, the masters restart one by one with `geo`.
     let mut world = far_apart("preferred_region: eu\n").await?;
     let relayed = world.cluster.fleet.relay.as_ref().map_or(0, |relay| relay.connections());
     assert!(
@@ -115,46 +126,45 @@ async fn a_cluster_over_three_regions_does_what_was_foretold() -> anyhow::Result
         .put::<_, Value>("/v1/config/preferred_region_seconds", &Value::from(3))
         .await?;
 
-    let patience = Duration::from_secs(90);
-    for asked in 1..3 {
-        let slower =
-            until(&world, asked, "every master to run with the profile geo", patience, runs_geo)
+    let wait_limit = Duration::from_secs(90);
+    for master in 1..3 {
+        let with_geo =
+            until(&world, master, "every master to run with the profile geo", wait_limit, runs_geo)
                 .await?;
-        // Whether one in a hundred probes is late says something of this machine while the masters
-        // start, nothing of the links.
-        assert_eq!(voters(&slower), 3);
+        // Do not check the 99th percentile of the round trips. During start-up it reflects this
+        // machine's load rather than the links.
+        assert_eq!(voters(&with_geo), 3);
     }
 
-    // The last one handed over before it started anew; its region gets the leadership back.
+    // The leader handed over before its restart. Its region must get the leadership back.
     let settled =
         |status: &ClusterStatus| runs_geo(status) && is_measured(status) && leads_in(status, "eu");
     let before =
-        until(&world, 0, "every way to be measured, and eu to lead", patience, settled).await?;
+        until(&world, 0, "every way to be measured, and eu to lead", wait_limit, settled).await?;
 
-    // No peer is nearer than the relay lets it be; how much longer a round trip is says how busy
-    // this machine is.
+    // The measured round trips are at least the relay's delay. There is no upper bound, because
+    // that depends on this machine's load.
     for member in before.members.iter().filter(|member| member.round_trip.is_some()) {
-        let way = member.round_trip.expect("filtered");
-        assert!(way.p50_us >= 100_000, "{}: {way:?}", member.name);
+        let round_trip = member.round_trip.expect("filtered");
+        assert!(round_trip.p50_us >= 100_000, "{}: {round_trip:?}", member.name);
     }
 
-    // A profile that does not fit is refused with the measured value and the one that fits; with
-    // the farthest two 220 ms apart, a busy machine may measure that none of them does.
+    // An unsuitable profile is rejected with the measured latency and the profile that fits. With
+    // two masters 220 ms apart, a busy machine may find that no profile fits.
     let refused = world.saltern(&[0], &["config", "set", "profile", "lan"])?;
     assert_eq!(refused.status.code(), Some(64), "{}", said(&refused));
 
     let fitting = ["set the profile geo", "at most 250 ms is supported"];
     assert!(fitting.iter().any(|fitting| said(&refused).contains(fitting)), "{}", said(&refused));
 
-    // Commits take a round trip, under load there is no election, and the load goes on while that
-    // is looked at.
+    // Under background load, a commit takes at least one round trip, and there is no election.
     let load = WriteProbe::start(world.cluster.client(0), clock.clone());
     let mut client = world.cluster.client(0);
     let mut commits = Vec::new();
     for _ in 0..15 {
-        let began = clock.monotonic();
+        let started_at = clock.monotonic();
         write(&mut client).await?;
-        commits.push(clock.monotonic() - began);
+        commits.push(clock.monotonic() - started_at);
     }
 
     commits.sort();
@@ -169,30 +179,31 @@ async fn a_cluster_over_three_regions_does_what_was_foretold() -> anyhow::Result
         "no election without need"
     );
 
-    // What would the loss of the leader's region mean? And what does it?
+    // Get the forecast for the loss of the leader's region.
     let forecast = foretold(&world.cluster, "eu").await?;
 
-    // How near the gap comes to it, the bench measures.
+    // Only check that the predicted gap is plausible. The benchmarks measure its accuracy.
     let (least, most) = forecast.write_gap_ms.expect("two of three are a majority");
     assert!(0 < least && least <= most, "{forecast:?}");
 
     let candidates: Vec<_> =
-        forecast.after.candidates.iter().map(|one| one.name.as_str()).collect();
+        forecast.after.candidates.iter().map(|candidate| candidate.name.as_str()).collect();
     assert_eq!(candidates, ["master-2", "master-3"]);
 
-    let watch = WriteProbe::start(world.cluster.client_of(&[1, 2]), clock.clone());
-    watch.has_written(3).await?;
+    // Now really lose that region, and wait until writes succeed again.
+    let probe = WriteProbe::start(world.cluster.client_of(&[1, 2]), clock.clone());
+    probe.has_written(3).await?;
     world.kill_master(0)?;
-    watch.has_written(watch.written() + 10).await?;
-    let gap = watch.end().await;
+    probe.has_written(probe.written() + 10).await?;
+    let gap = probe.end().await;
     println!(
         "write gap {gap:?}, foretold {:?} ms; commit p50 {:?}",
         forecast.write_gap_ms, commits[7]
     );
 
-    // Reads that a majority confirms, and a leader that stays while nothing is written: its
-    // heartbeats are heard.
-    let led = world
+    // Consistent reads work, and a predicted candidate leads. It must remain the leader while the
+    // cluster is idle, which shows that its heartbeats arrive in time.
+    let before_idle = world
         .cluster
         .client(1)
         .get::<ClusterStatus>("/v1/cluster/status", "consistent=true")
@@ -200,27 +211,39 @@ async fn a_cluster_over_three_regions_does_what_was_foretold() -> anyhow::Result
         .value;
     tokio::time::sleep(Duration::from_secs(6)).await;
 
-    let rested = world
+    let after_idle = world
         .cluster
         .client(2)
         .get::<ClusterStatus>("/v1/cluster/status", "consistent=true")
         .await?
         .value;
-    assert_eq!((rested.term, &rested.leader), (led.term, &led.leader), "no election without need");
-    assert!(candidates.contains(&led.leader.as_deref().unwrap_or("(none)")), "{:?}", led.leader);
+    assert_eq!(
+        (after_idle.term, &after_idle.leader),
+        (before_idle.term, &before_idle.leader),
+        "no election without need"
+    );
+    assert!(
+        candidates.contains(&before_idle.leader.as_deref().unwrap_or("(none)")),
+        "{:?}",
+        before_idle.leader
+    );
 
-    // Without the dead master a second loss would be too much, and the forecast says so.
-    let lose: Answer<saltern_wire::api::Forecast> =
+    // With one master dead, the forecast must show that a second loss ends the quorum.
+    let second_loss: Answer<saltern_wire::api::Forecast> =
         world.cluster.client(1).get("/v1/cluster/forecast", "lose=region%3Aus").await?;
-    assert!(!lose.value.after.quorum && lose.value.write_gap_ms.is_none(), "{lose:?}");
-    assert_eq!(lose.value.unreachable, ["master-1"]);
+    assert!(
+        !second_loss.value.after.quorum && second_loss.value.write_gap_ms.is_none(),
+        "{second_loss:?}"
+    );
+    assert_eq!(second_loss.value.unreachable, ["master-1"]);
 
-    // The region that is to lead is back, and leads once it was well for a while; then it stays so.
+    // Restart the master in the preferred region. It must lead again after it has been healthy for
+    // a while, and then remain the leader.
     world.start_master(0)?;
     let back =
-        until(&world, 1, "eu to lead again", patience, |status| leads_in(status, "eu")).await?;
+        until(&world, 1, "eu to lead again", wait_limit, |status| leads_in(status, "eu")).await?;
     tokio::time::sleep(Duration::from_secs(4)).await;
-    let later = until(&world, 1, "a leader", patience, |status| status.leader.is_some()).await?;
+    let later = until(&world, 1, "a leader", wait_limit, |status| status.leader.is_some()).await?;
     assert_eq!((later.term, &later.leader), (back.term, &back.leader), "it does not flap");
     assert_eq!(
         Settings::default().preferred_region,
@@ -230,8 +253,8 @@ async fn a_cluster_over_three_regions_does_what_was_foretold() -> anyhow::Result
     Ok(())
 }
 
-/// Two masters in one site, and one 100 ms away that is too far to vote under the profile that was
-/// chosen.
+/// Starts a cluster with the `lan` timing profile, two masters in one region and a third 100 ms
+/// away. The third is too distant to vote under that profile.
 async fn with_a_far_master(dir: &std::path::Path) -> anyhow::Result<Cluster> {
     let plan = Plan {
         masters: 3,
@@ -280,19 +303,18 @@ async fn a_learner_in_a_further_site_takes_sessions_publishes_and_serves_reads()
         .wait(2, "the far master to be an active learner", "/v1/cluster/status", settled)
         .await?;
 
-    // A minion that knows no other master attaches to the learner, and its key is decided
-    // elsewhere.
+    // Start a minion that knows only the learner, and accept its key at a voter.
     let minion = &cluster.fleet.minions[0];
-    let far = &cluster.fleet.masters[2];
+    let learner = &cluster.fleet.masters[2];
     std::fs::create_dir_all(&minion.dir)?;
 
     let port = cluster.fleet.ports().session;
-    let pin = &cluster.ca_fingerprint;
+    let ca_fingerprint = &cluster.ca_fingerprint;
     let data = minion.data();
     let config = format!(
-        "id: {}\nmaster:\n  - {}:{port}\nca_fingerprint: {pin}\ndata_dir: {}\n",
+        "id: {}\nmaster:\n  - {}:{port}\nca_fingerprint: {ca_fingerprint}\ndata_dir: {}\n",
         minion.id,
-        far.address,
+        learner.address,
         data.display()
     );
 
@@ -307,15 +329,17 @@ async fn a_learner_in_a_further_site_takes_sessions_publishes_and_serves_reads()
     };
     cluster.wait(0, "the minion to be attached to the learner", "/v1/minions", at_learner).await?;
 
-    // A job that a voter took reaches the minion through the learner, and its return is committed.
+    // A job submitted at a voter reaches the minion through the learner, and its return is
+    // committed.
     let job = jobs::job(TargetKind::Glob, "*", "test.ping", &[]);
     let view = jobs::run(&mut cluster.client(0), &job, Duration::from_secs(30)).await?;
     assert_eq!(view.returns.len(), 1, "{view:?}");
 
-    // And so does one that the learner took.
+    // A job submitted at the learner works too.
     let view = jobs::run(&mut cluster.client(2), &job, Duration::from_secs(30)).await?;
     assert_eq!(view.returns.len(), 1, "{view:?}");
 
+    // The learner serves consistent reads.
     eventually(async || {
         let keys = cluster.client(2).get::<Vec<KeyView>>("/v1/keys", "consistent=true").await?;
         anyhow::ensure!(
@@ -326,9 +350,12 @@ async fn a_learner_in_a_further_site_takes_sessions_publishes_and_serves_reads()
     })
     .await?;
 
-    // Without the voters its answers say how old they are.
-    cluster.fleet.masters[0].process.take().map(saltern_lab::fleet::process::Process::kill);
-    cluster.fleet.masters[1].process.take().map(saltern_lab::fleet::process::Process::kill);
+    // Without the voters, the learner marks its reads as stale and rejects consistent ones.
+    for voter in &mut cluster.fleet.masters[..2] {
+        if let Some(process) = voter.process.take() {
+            process.kill();
+        }
+    }
 
     let stale = async {
         loop {
@@ -351,22 +378,26 @@ async fn a_learner_in_a_further_site_takes_sessions_publishes_and_serves_reads()
 async fn a_read_that_has_to_be_current_fails_without_a_majority_and_others_say_their_age()
 -> anyhow::Result<()> {
     let mut world = World::calm(3, 0).await?;
-    let json = |arguments: &[&str], world: &World| -> anyhow::Result<Value> {
+    let run_json = |arguments: &[&str], world: &World| -> anyhow::Result<Value> {
         let output = world.saltern(&[2], arguments)?;
         assert!(output.status.success(), "{}", said(&output));
         Ok(serde_json::from_slice(&output.stdout)?)
     };
-    let fresh = json(&["--consistent", "--as-of", "-o", "json", "cluster", "status"], &world)?;
+
+    // With a majority, consistent reads succeed and are not marked as stale.
+    let fresh = run_json(&["--consistent", "--as-of", "-o", "json", "cluster", "status"], &world)?;
     assert!(fresh["stale_ms"].is_null() && fresh["value"]["quorum"] == true, "{fresh}");
     assert!(
         fresh["as_of"].is_u64() && fresh["revision"].as_u64().is_some_and(|revision| revision > 0),
         "{fresh}"
     );
-    for verb in [&["key", "list"][..], &["job", "list"], &["minion", "list"], &["config", "get"]] {
-        let output = world.saltern(&[2], &[&["--consistent"][..], verb].concat())?;
-        assert!(output.status.success(), "{verb:?}: {}", said(&output));
+    for command in [&["key", "list"][..], &["job", "list"], &["minion", "list"], &["config", "get"]]
+    {
+        let output = world.saltern(&[2], &[&["--consistent"][..], command].concat())?;
+        assert!(output.status.success(), "{command:?}: {}", said(&output));
     }
 
+    // Kill the two other masters.
     world.kill_master(0)?;
     world.kill_master(1)?;
     let cut_off = until(&world, 2, "the loss to be noticed", Duration::from_secs(30), |status| {
@@ -375,30 +406,32 @@ async fn a_read_that_has_to_be_current_fails_without_a_majority_and_others_say_t
     .await?;
     assert_eq!(cut_off.failure_tolerance, 0);
 
-    for verb in [
+    // Consistent reads now exit with 75. Other reads succeed with a warning.
+    for command in [
         &["key", "list"][..],
         &["job", "list"],
         &["minion", "list"],
         &["config", "get"],
         &["cluster", "status"],
     ] {
-        let refused = world.saltern(&[2], &[&["--consistent"][..], verb].concat())?;
-        assert_eq!(refused.status.code(), Some(75), "{verb:?}: {}", said(&refused));
-        let stale = world.saltern(&[2], verb)?;
+        let refused = world.saltern(&[2], &[&["--consistent"][..], command].concat())?;
+        assert_eq!(refused.status.code(), Some(75), "{command:?}: {}", said(&refused));
+        let stale = world.saltern(&[2], command)?;
         assert!(
             stale.status.success() && said(&stale).contains("WARNING: this answer is"),
-            "{verb:?}: {}",
+            "{command:?}: {}",
             said(&stale)
         );
     }
 
-    let stale = json(&["--as-of", "-o", "json", "config", "get"], &world)?;
+    // `--as-of` shows the age of the data, both in JSON and in text.
+    let stale = run_json(&["--as-of", "-o", "json", "config", "get"], &world)?;
     assert!(stale["stale_ms"].as_u64().is_some_and(|ms| ms > 0), "{stale}");
-    let people = world.saltern(&[2], &["--as-of", "key", "list"])?;
+    let text_output = world.saltern(&[2], &["--as-of", "key", "list"])?;
     assert!(
-        said(&people).contains("as of 20") && said(&people).contains("by master-3"),
+        said(&text_output).contains("as of 20") && said(&text_output).contains("by master-3"),
         "{}",
-        said(&people)
+        said(&text_output)
     );
     Ok(())
 }

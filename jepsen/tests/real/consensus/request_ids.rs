@@ -1,4 +1,5 @@
-//! A request id belongs to one caller and one request, at every master.
+//! Tests of request ids, which make a write safe to retry. An id belongs to one caller and one
+//! request, at every master.
 
 use crate::cli::api::{saltern, text};
 use crate::support::shell::Shell;
@@ -12,10 +13,11 @@ use saltern_wire::{RequestId, Value};
 use serde_json::json;
 use std::sync::Arc;
 
+/// The error message for a request id that is reused with a different request.
 const REUSED: &str = "this request id was already used for a different request";
 
-/// Sends one write, `METHOD PATH`, to the master `number` under the request id that consists of the
-/// byte `id`.
+/// Sends one write to master `number` and returns the response or the error text. `line` is
+/// `METHOD PATH`. The request id consists of the byte `id`, repeated 16 times.
 async fn write(
     world: &World,
     number: usize,
@@ -26,12 +28,12 @@ async fn write(
     let server = Server::Unix(world.cluster.fleet.masters[number].socket());
     let mut client =
         Client::new(vec![server], Arc::new(SystemEntropy), Some(RequestId::from_bytes([id; 16])));
-    let answer = match line.split_once(' ') {
+    let response = match line.split_once(' ') {
         Some(("PUT", path)) => client.put(path, body).await,
         Some(("DELETE", path)) => client.delete(path).await,
         _ => client.post(line.trim_start_matches("POST "), body).await,
     };
-    answer.map(|answer| answer.value).map_err(|error| error.to_string())
+    response.map(|response| response.value).map_err(|error| error.to_string())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -45,6 +47,7 @@ async fn one_caller_never_gets_the_answer_of_another() -> anyhow::Result<()> {
     let first = saltern(&world, 0, &token, &["run", "minion-1", "test.ping", "--request-id", &id])?;
     ensure!(text(&first).contains("True"), "{}", said(&first));
 
+    // Another caller can use the same id for its own job, but not for a second, different one.
     shell.says(
         &format!("saltern run minion-1 test.echo root-ran --request-id {id}"),
         0,
@@ -56,6 +59,7 @@ async fn one_caller_never_gets_the_answer_of_another() -> anyhow::Result<()> {
         &[REUSED],
     )?;
 
+    // Commands that send no retryable write reject the option.
     for command in ["key list", "secret list", "files update", "doctor"] {
         let line = format!("saltern {command} --request-id {id} 2>&1");
         shell.says(&line, 64, &["this command sends no such write: leave it out"])?;
@@ -69,72 +73,79 @@ async fn every_write_finds_its_answer_at_another_master_and_refuses_a_different_
 -> anyhow::Result<()> {
     let world = World::calm(3, 2).await?;
     let shell = Shell::of(&world)?;
-    let sleeping = shell
+    let sleeping_jid = shell
         .run("saltern run --async -b 1 '*' test.sleep 60 | grep -o '[0-9]\\{20\\}' | head -1")?;
     let job = |function: &str| serde_json::to_value(jobs::for_all(function, &[]));
-    let enrolment = |seed| json!({"keys": [Identity::from_seed([seed; 32]).public_key()], "minions": "*", "ttl_ms": 600_000});
+
+    // Builders for the requests below.
+    let enrolment = |seed| {
+        let public_key = Identity::from_seed([seed; 32]).public_key();
+        json!({"keys": [public_key], "minions": "*", "ttl_ms": 600_000})
+    };
     let label = |value: &str| json!({"set": {"role": value}, "remove": []});
     let key = |minion: &str| json!({"select": {"glob": minion}});
     let member =
         |change: &str| json!({"change": change, "master": world.cluster.fleet.masters[2].name});
-    let hold = |verb: &str| format!("POST /v1/jobs/{sleeping}/{verb}");
-    let same =
+    let job_action = |verb: &str| format!("POST /v1/jobs/{sleeping_jid}/{verb}");
+    let same_route =
         |line: &str, first: Value, other: Value| (line.to_owned(), first, line.to_owned(), other);
 
-    // Each row has a request, and a different one of the same kind.
+    // Each row has a request (line and body), and a different request of a similar kind.
     let writes = [
-        same("POST /v1/jobs", job("test.ping")?, job("test.version")?),
-        (hold("pause"), json!({}), hold("resume"), json!({})),
-        (hold("kill"), json!({}), hold("pause"), json!({})),
-        same("PUT /v1/config/job_ttl_ms", json!(70_000), json!(80_000)),
-        same("POST /v1/minions/minion-1/labels", label("web"), label("db")),
-        same(
+        same_route("POST /v1/jobs", job("test.ping")?, job("test.version")?),
+        (job_action("pause"), json!({}), job_action("resume"), json!({})),
+        (job_action("kill"), json!({}), job_action("pause"), json!({})),
+        same_route("PUT /v1/config/job_ttl_ms", json!(70_000), json!(80_000)),
+        same_route("POST /v1/minions/minion-1/labels", label("web"), label("db")),
+        same_route(
             "POST /v1/secrets",
             json!({"name": "a", "value": "the first value"}),
             json!({"name": "b", "value": "the first value"}),
         ),
-        same("POST /v1/secrets/delete", json!({"name": "a"}), json!({"name": "b"})),
-        same("POST /v1/enrolments", enrolment(1), enrolment(2)),
-        same(
+        same_route("POST /v1/secrets/delete", json!({"name": "a"}), json!({"name": "b"})),
+        same_route("POST /v1/enrolments", enrolment(1), enrolment(2)),
+        same_route(
             "POST /v1/cluster/join-token",
             json!({"ttl_ms": 600_000, "uses": 1}),
             json!({"ttl_ms": 600_000, "uses": 2}),
         ),
-        same("POST /v1/keys/delete", key("minion-2"), key("minion-1")),
+        same_route("POST /v1/keys/delete", key("minion-2"), key("minion-1")),
         (
             "POST /v1/cluster/rotate-secrets".into(),
             json!({}),
             "DELETE /v1/tokens/absent".into(),
             json!({}),
         ),
-        same("POST /v1/cluster/members", member("drain"), member("undrain")),
+        same_route("POST /v1/cluster/members", member("drain"), member("undrain")),
     ];
 
-    let mut faults = Vec::new();
+    // Send each request to the first master. At the second master, the different request with the
+    // same id must be rejected, and a retry must get the original response.
+    let mut failures = Vec::new();
     for (id, (line, body, other_line, other_body)) in (1..).zip(&writes) {
         let first = write(&world, 0, id, line, body)
             .await
             .map_err(|error| anyhow::anyhow!("{line}: {error}"))?;
 
-        // The second master has to have applied the first attempt for the refusal of a request that
-        // proposes nothing.
+        // Wait until the second master has applied the first request. Otherwise it could not reject
+        // a reused id for a request that proposes no log entry.
         world.cluster.client(1).get::<Value>("/v1/config", "consistent=true").await?;
 
         let other = write(&world, 1, id, other_line, other_body).await;
         if !other.as_ref().is_err_and(|error| error.contains(REUSED)) {
-            faults.push(format!("{other_line} under the id of {line}: {other:?}"));
+            failures.push(format!("{other_line} under the id of {line}: {other:?}"));
         }
 
         let retry = write(&world, 1, id, line, body).await;
-        let is_same = |again: &Value| {
-            ["jid", "token", "epoch", "changed"].iter().all(|field| again[field] == first[field])
+        let is_same = |response: &Value| {
+            ["jid", "token", "epoch", "changed"].iter().all(|field| response[field] == first[field])
         };
         if !retry.as_ref().is_ok_and(is_same) {
-            faults.push(format!("the retry of {line}: {retry:?} after {first}"));
+            failures.push(format!("the retry of {line}: {retry:?} after {first}"));
         }
     }
 
-    ensure!(faults.is_empty(), "{faults:#?}");
+    ensure!(failures.is_empty(), "{failures:#?}");
     Ok(())
 }
 

@@ -1,5 +1,5 @@
-//! A master of three is put back to a copy of its data directory that is twelve seconds old, under
-//! load: no acknowledged job is lost, no master stops, and writes go on.
+//! Tests that roll one of three masters back to an old copy of its data directory, under load. No
+//! acknowledged job may be lost, no master may exit, and writes must continue.
 
 use anyhow::{Context, ensure};
 use saltern_jepsen::real::{SETTLE, World, said};
@@ -11,23 +11,26 @@ use std::time::Duration;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-/// How old the copy is at least.
+/// The minimum age of the copied data directory when it is restored.
 const AGE: Duration = Duration::from_secs(12);
 
-/// Pause of a client between two jobs.
+/// The pause between two job submissions of a client.
 const PAUSE: Duration = Duration::from_millis(100);
 
+/// A cluster of three masters under load, with a saved copy of the second master's data directory.
 struct Fixture {
     world: World,
-    /// Jobs that the test itself was acknowledged.
+    /// The acknowledged jobs that the test submitted directly.
     acknowledged: Vec<JobId>,
-    /// A client that submits through any master all the time; gives what it was acknowledged.
+    /// A background task that keeps submitting jobs through any master. It returns the acknowledged
+    /// jids.
     load: JoinHandle<Vec<JobId>>,
     stop: CancellationToken,
 }
 
 impl Fixture {
-    /// Three masters under load, and a copy of the second one's directory.
+    /// Starts three masters and the background load, and copies the second master's data directory
+    /// while that master is stopped.
     async fn new() -> anyhow::Result<Self> {
         let mut world = World::up(3, 1).await?;
         let mut client = world.cluster.client_of(&[0, 1, 2]);
@@ -62,7 +65,8 @@ impl Fixture {
         self.world.dir.path().join("copy")
     }
 
-    /// Lets the copy grow old, then kills the second master and puts the copy back.
+    /// Waits for `age` and commits one more job. Then kills the second master and replaces its data
+    /// with the old copy. The master stays stopped.
     async fn put_back_after(&mut self, age: Duration) -> anyhow::Result<()> {
         tokio::time::sleep(age).await;
         self.write(1).await?;
@@ -71,7 +75,8 @@ impl Fixture {
         Ok(std::fs::rename(self.copy(), self.data())?)
     }
 
-    /// Waits until `master` has acknowledged a job, which it has applied then.
+    /// Submits a job to `master`, retrying until it is acknowledged, which means that this master
+    /// has applied it. Fails if any master or minion process exits meanwhile.
     async fn write(&mut self, master: usize) -> anyhow::Result<()> {
         let submit = async {
             loop {
@@ -97,7 +102,8 @@ impl Fixture {
         Ok(())
     }
 
-    /// All three masters vote, and each holds every job that was acknowledged.
+    /// Stops the load, and checks that all three masters are voters and that each has every
+    /// acknowledged job.
     async fn nothing_is_lost(mut self) -> anyhow::Result<()> {
         self.world.cluster.wait_for_voters(3).await?;
         self.stop.cancel();
@@ -148,7 +154,8 @@ async fn an_older_copy_and_a_lagging_master_do_not_elect_each_other() -> anyhow:
     fixture.world.kill_master(2)?;
     fixture.put_back_after(AGE).await?;
 
-    // The only master that remembers leads no more, and is the slowest to stand.
+    // Only the first master has all writes now. Restart it with a long election timeout, so that it
+    // is no longer the leader and is the last to become a candidate.
     fixture.world.kill_master(0)?;
     let config = fixture.world.cluster.fleet.masters[0].config();
     std::fs::write(
@@ -161,6 +168,8 @@ async fn an_older_copy_and_a_lagging_master_do_not_elect_each_other() -> anyhow:
         .cluster
         .wait(0, "an answer", "/v1/config", |_: &saltern_wire::Value| true)
         .await?;
+
+    // The two outdated masters form a majority, but they must not elect one of themselves.
     fixture.world.start_master(1)?;
     fixture.world.start_master(2)?;
     fixture.write(1).await?;

@@ -1,5 +1,6 @@
-//! A master that was away for so long that the log has gone on without it comes back by a snapshot,
-//! and the others work on; one whose state is not that of the others notices by itself.
+//! Tests of snapshots. A master that was offline until the log was purged catches up from a
+//! snapshot while the others continue. A master whose replicated state differs from the others'
+//! detects that by itself.
 
 use anyhow::{Context, ensure};
 use saltern_jepsen::real::{CALM, Wish, World, said};
@@ -16,17 +17,20 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-/// Returns that make the state large, and how large each one is: nothing packs random bytes.
+/// The number of large job returns that the test stores to make the snapshot large.
 const LARGE_RETURNS: usize = 3;
+/// The size of one large return, in bytes. Its content is random, so that compression does not
+/// remove it.
 const LARGE_BYTES: usize = 4 * 1024 * 1024;
 
-/// Bytes that have to be there before the receiver is killed, and to count afterwards.
+/// The number of snapshot bytes that must have arrived before the test kills the receiver. The
+/// resumed transfer should reuse them.
 const ARRIVED_BYTES: u64 = 3 * 1024 * 1024;
 
-/// How long the slowest step may take on a machine that does something else.
+/// The timeout for the slowest step of these tests. It allows for a busy machine.
 const PATIENCE: Duration = Duration::from_secs(90);
 
-/// A figure of a master's metrics.
+/// Returns the value of the metric `name` from the `/metrics` page of `master`.
 fn figure(world: &World, master: usize, name: &str) -> anyhow::Result<f64> {
     let mut stream =
         std::os::unix::net::UnixStream::connect(world.cluster.fleet.masters[master].socket())?;
@@ -42,42 +46,48 @@ fn figure(world: &World, master: usize, name: &str) -> anyhow::Result<f64> {
     Ok(value.parse()?)
 }
 
+/// Changes the cluster setting `name` through any of these `masters`.
 async fn set(world: &World, masters: &[usize], name: &str, value: u64) -> anyhow::Result<()> {
     let mut client = world.cluster.client_of(masters);
     client.put::<_, Value>(&format!("/v1/config/{name}"), &serde_json::json!(value)).await?;
     Ok(())
 }
 
-/// Waits until `met`, looking often.
-async fn until(what: &str, mut met: impl FnMut() -> anyhow::Result<bool>) -> anyhow::Result<()> {
-    let look = async {
+/// Polls `condition` until it is true. `description` names it in the timeout error.
+async fn until(
+    description: &str,
+    mut condition: impl FnMut() -> anyhow::Result<bool>,
+) -> anyhow::Result<()> {
+    let poll = async {
         loop {
-            if met()? {
+            if condition()? {
                 return Ok(());
             }
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
 
-    tokio::time::timeout(PATIENCE, look)
+    tokio::time::timeout(PATIENCE, poll)
         .await
-        .with_context(|| format!("waited for {what} in vain"))?
+        .with_context(|| format!("waited for {description} in vain"))?
 }
 
-/// Bytes of the snapshot that is on its way into `data`.
+/// Returns the number of bytes of an incoming snapshot that have arrived in the data directory
+/// `data`.
 fn arrived(data: &Path) -> u64 {
-    let below = |dir: &Path| -> Vec<std::fs::DirEntry> {
+    let entries_of = |dir: &Path| -> Vec<std::fs::DirEntry> {
         std::fs::read_dir(dir).map(|entries| entries.flatten().collect()).unwrap_or_default()
     };
-    let receptions = below(&data.join("snapshots")).into_iter().map(|entry| entry.path());
-    let receptions =
-        receptions.filter(|path| path.is_dir() && path.to_string_lossy().contains("recv-"));
-    let sizes =
-        receptions.flat_map(|dir| below(&dir)).filter_map(|file| Some(file.metadata().ok()?.len()));
+    let incoming_dirs = entries_of(&data.join("snapshots")).into_iter().map(|entry| entry.path());
+    let incoming_dirs =
+        incoming_dirs.filter(|path| path.is_dir() && path.to_string_lossy().contains("recv-"));
+    let sizes = incoming_dirs
+        .flat_map(|dir| entries_of(&dir))
+        .filter_map(|file| Some(file.metadata().ok()?.len()));
     sizes.sum()
 }
 
-/// What a master has said since it was started.
+/// Returns the log of `master` since its last start.
 fn log_of(world: &World, master: usize) -> String {
     world.cluster.fleet.masters[master]
         .process
@@ -93,20 +103,23 @@ async fn a_master_that_was_away_comes_back_by_a_snapshot_that_is_interrupted_whi
         format!("{CALM}snapshot_entries: 200\nlog_keep_entries: 20\nlog_level: info\n");
     let mut world =
         World::of(Wish { masters: 3, minions: 1, master_extra, ..Wish::default() }).await?;
+
+    // Store large returns, so that the snapshot is large.
     for _ in 0..LARGE_RETURNS {
-        let words = format!("head -c {} /dev/urandom | base64 -w 0", LARGE_BYTES / 4 * 3);
-        let job = jobs::job(TargetKind::Glob, "*", "cmd.run", &[words.into()]);
+        let shell_command = format!("head -c {} /dev/urandom | base64 -w 0", LARGE_BYTES / 4 * 3);
+        let job = jobs::job(TargetKind::Glob, "*", "cmd.run", &[shell_command.into()]);
         let view = jobs::run(&mut world.cluster.client(0), &job, PATIENCE).await?;
         ensure!(view.returns.len() == 1, "{:?}", view.missing);
     }
 
+    // Throttle snapshot transfers, so that one can be interrupted, and stop a follower.
     let leader = world.leader(0).await?;
-    let away = (leader + 1) % 3;
-    let others: Vec<usize> = (0..3).filter(|number| *number != away).collect();
+    let follower = (leader + 1) % 3;
+    let others: Vec<usize> = (0..3).filter(|number| *number != follower).collect();
     set(&world, &others, "snapshot_mib_per_second", 2).await?;
-    world.kill_master(away)?;
+    world.kill_master(follower)?;
 
-    // The log goes on without it, and is purged.
+    // Write until the leader has made a snapshot and purged the entries that the follower lacks.
     let applied = figure(&world, leader, "saltern_raft_applied_index")?;
     for value in 1..=500 {
         set(&world, &others, "job_ttl_ms", 60_000 + value).await?;
@@ -116,9 +129,10 @@ async fn a_master_that_was_away_comes_back_by_a_snapshot_that_is_interrupted_whi
         Ok(figure(&world, leader, "saltern_snapshot_index")? > applied + 100.0)
     })
     .await?;
-    let status =
+    let before =
         world.cluster.client(leader).get::<ClusterStatus>("/v1/cluster/status", "").await?.value;
 
+    // Keep writing in the background during the transfer.
     let stop = Arc::new(AtomicBool::new(false));
     let written = Arc::new(AtomicU64::new(0));
     let writer = {
@@ -138,30 +152,38 @@ async fn a_master_that_was_away_comes_back_by_a_snapshot_that_is_interrupted_whi
         })
     };
 
-    world.start_master(away)?;
-    let data = world.cluster.fleet.masters[away].data();
+    // Start the follower, kill it in the middle of the transfer, and start it again.
+    world.start_master(follower)?;
+    let data = world.cluster.fleet.masters[follower].data();
     until("a part of the snapshot", || Ok(arrived(&data) >= ARRIVED_BYTES)).await?;
-    world.kill_master(away)?;
-    let here = arrived(&data);
-    world.start_master(away)?;
+    world.kill_master(follower)?;
+    let partial = arrived(&data);
+    world.start_master(follower)?;
 
-    // Those to a master that is away are not answered; from here on all three are there.
+    // Heartbeats to an offline master go unanswered, so count only from here on.
     let unanswered = figure(&world, leader, "saltern_heartbeats_unanswered_total")?;
-    until("the rest to be announced", || Ok(log_of(&world, away).contains("receiving a snapshot")))
-        .await?;
-    until("the snapshot to be installed", || {
-        Ok(log_of(&world, away).contains("installed a snapshot"))
+    until("the rest to be announced", || {
+        Ok(log_of(&world, follower).contains("receiving a snapshot"))
     })
     .await?;
-    let kept = figure(&world, away, "saltern_snapshot_reused_bytes_total")?;
-    let came = figure(&world, away, "saltern_snapshot_received_bytes_total")?;
-    println!("{here} bytes had come, {kept} of them did not travel again, {came} came then");
+    until("the snapshot to be installed", || {
+        Ok(log_of(&world, follower).contains("installed a snapshot"))
+    })
+    .await?;
+
+    // The resumed transfer must reuse at least half of the bytes that had arrived.
+    let reused = figure(&world, follower, "saltern_snapshot_reused_bytes_total")?;
+    let fetched = figure(&world, follower, "saltern_snapshot_received_bytes_total")?;
+    println!(
+        "{partial} bytes had come, {reused} of them did not travel again, {fetched} came then"
+    );
     ensure!(
-        kept >= (here / 2) as f64,
-        "{kept} of the {here} bytes that had come count; it says {}",
-        log_of(&world, away)
+        reused >= (partial / 2) as f64,
+        "{reused} of the {partial} bytes that had come count; it says {}",
+        log_of(&world, follower)
     );
 
+    // No background write may have failed, and the follower must catch up with the last one.
     stop.store(true, Ordering::Relaxed);
     let last = writer.await??;
     ensure!(
@@ -170,7 +192,7 @@ async fn a_master_that_was_away_comes_back_by_a_snapshot_that_is_interrupted_whi
     );
 
     let newest = move |settings: &Value| settings["job_ttl_ms"] == serde_json::json!(last);
-    world.cluster.wait(away, "the newest value", "/v1/config", newest).await?;
+    world.cluster.wait(follower, "the newest value", "/v1/config", newest).await?;
     let after =
         world.cluster.client(leader).get::<ClusterStatus>("/v1/cluster/status", "").await?.value;
     let longest = figure(&world, leader, "saltern_heartbeat_max_seconds")?;
@@ -182,9 +204,12 @@ async fn a_master_that_was_away_comes_back_by_a_snapshot_that_is_interrupted_whi
         limit * 1e3
     );
 
-    // Where the machine let heartbeats be in time, there was no reason for an election.
-    let same = (after.term, &after.leader) == (status.term, &status.leader);
-    ensure!(same || late > 0.0 || longest >= limit, "an election without a reason: {after:?}");
+    // An election is acceptable only if this machine delayed a heartbeat.
+    let same_leader = (after.term, &after.leader) == (before.term, &before.leader);
+    ensure!(
+        same_leader || late > 0.0 || longest >= limit,
+        "an election without a reason: {after:?}"
+    );
     Ok(())
 }
 
@@ -192,11 +217,12 @@ async fn a_master_that_was_away_comes_back_by_a_snapshot_that_is_interrupted_whi
 async fn a_few_large_entries_do_not_fill_the_disk_before_a_snapshot_is_due() -> anyhow::Result<()> {
     let master_extra = format!("{CALM}log_compact_mib: 2\nlog_keep_mib: 1\n");
     let world = World::of(Wish { masters: 1, minions: 1, master_extra, ..Wish::default() }).await?;
-    let words = format!("head -c {} /dev/urandom | base64 -w 0", LARGE_BYTES / 4 * 3);
-    let job = jobs::job(TargetKind::Glob, "*", "cmd.run", &[words.into()]);
+    let shell_command = format!("head -c {} /dev/urandom | base64 -w 0", LARGE_BYTES / 4 * 3);
+    let job = jobs::job(TargetKind::Glob, "*", "cmd.run", &[shell_command.into()]);
     let view = jobs::run(&mut world.cluster.client(0), &job, PATIENCE).await?;
     ensure!(view.returns.len() == 1, "{:?}", view.missing);
 
+    // The number of entries is too low to trigger a snapshot, so only their size can.
     let entries = figure(&world, 0, "saltern_raft_applied_index")?;
     ensure!(entries < 1000.0, "{entries} entries would be enough for a snapshot by themselves");
 
@@ -206,6 +232,8 @@ async fn a_few_large_entries_do_not_fill_the_disk_before_a_snapshot_is_due() -> 
         Ok(index > 0.0 && log < 3.0 * 1024.0 * 1024.0)
     })
     .await?;
+
+    // The return is still readable after its log entry was purged.
     let view = jobs::look_up(&mut world.cluster.client(0), view.summary.jid).await?;
     ensure!(
         view.returns.len() == 1,
@@ -215,7 +243,8 @@ async fn a_few_large_entries_do_not_fill_the_disk_before_a_snapshot_is_due() -> 
     Ok(())
 }
 
-/// Puts another byte into the recorded return of `jid`, past the machine: every checksum fits.
+/// Changes the stored return of `jid` from "right" to "wrong" in the data directory `data`. The
+/// write goes through RocksDB but bypasses the state machine, so all checksums stay valid.
 fn bend(data: &Path, jid: JobId) -> anyhow::Result<()> {
     let current = std::fs::read_to_string(data.join("state/CURRENT"))?;
     let live = data.join("state").join(current.split(' ').next().context("a name")?);
@@ -225,9 +254,9 @@ fn bend(data: &Path, jid: JobId) -> anyhow::Result<()> {
         .into_iter()
         .find(|(key, _)| key[2..18] == jid.to_bytes())
         .context("it is on the disk")?;
-    let place =
+    let offset =
         row.windows(5).position(|word| word == b"right").context("the word that was returned")?;
-    row[place..place + 5].copy_from_slice(b"wrong");
+    row[offset..offset + 5].copy_from_slice(b"wrong");
     let mut batch = Batch::default();
     batch.put(Table::Returns, key, row);
     kv.write(batch)?;
@@ -242,43 +271,49 @@ async fn a_master_whose_state_is_not_that_of_the_others_stops_and_comes_back() -
         World::of(Wish { masters: 3, minions: 1, master_extra, ..Wish::default() }).await?;
     let job = jobs::job(TargetKind::Glob, "*", "cmd.run", &["echo right".into()]);
     let jid = jobs::run(&mut world.cluster.client(0), &job, PATIENCE).await?.summary.jid;
-    let odd = (world.leader(0).await? + 1) % 3;
-    let others: Vec<usize> = (0..3).filter(|number| *number != odd).collect();
+    let victim = (world.leader(0).await? + 1) % 3;
+    let others: Vec<usize> = (0..3).filter(|number| *number != victim).collect();
 
-    // Its tables are on the disk once a snapshot was made.
-    let before = figure(&world, odd, "saltern_raft_applied_index")?;
+    // Write until the victim has made a snapshot, which flushes its tables to disk.
+    let before = figure(&world, victim, "saltern_raft_applied_index")?;
     for value in 1..=100 {
         set(&world, &[0, 1, 2], "job_ttl_ms", 60_000 + value).await?;
     }
 
     until("a snapshot at the one that is to be odd", || {
-        Ok(figure(&world, odd, "saltern_snapshot_index")? > before)
+        Ok(figure(&world, victim, "saltern_snapshot_index")? > before)
     })
     .await?;
-    world.kill_master(odd)?;
-    bend(&world.cluster.fleet.masters[odd].data(), jid)?;
-    let checked = command(&world, odd, &["check"])?;
+
+    // Change a stored return. The offline check cannot detect that.
+    world.kill_master(victim)?;
+    bend(&world.cluster.fleet.masters[victim].data(), jid)?;
+    let checked = command(&world, victim, &["check"])?;
     ensure!(checked.status.code() == Some(0), "nothing by itself tells: {}", said(&checked));
 
-    // A minion that owes an answer lets time pass: every tick compares.
+    // Open a job for a dead minion. While a job waits for a return, the leader keeps committing
+    // ticks, and the masters compare their states at every tick.
     world.cluster.fleet.minions[0].process.take().context("it runs")?.kill();
     jobs::submit(&mut world.cluster.client_of(&others), &job).await?;
-    world.start_master(odd)?;
-    let process = world.cluster.fleet.masters[odd].process.as_mut().context("it was started")?;
-    let ending =
+
+    // The restarted victim must notice the difference, quarantine itself and exit with 65.
+    world.start_master(victim)?;
+    let process = world.cluster.fleet.masters[victim].process.as_mut().context("it was started")?;
+    let exit =
         process.wait(PATIENCE).await.context("a master with another state goes on running")?;
-    let words = ending.said.join("\n");
-    world.cluster.fleet.masters[odd].process = None;
-    ensure!(ending.status.code() == Some(65), "it ended with {:?}: {words}", ending.status);
+    let log = exit.said.join("\n");
+    world.cluster.fleet.masters[victim].process = None;
+    ensure!(exit.status.code() == Some(65), "it ended with {:?}: {log}", exit.status);
 
     for part in [
         "differs from the one on which a majority agrees",
         "is quarantined",
         "saltern-master rejoin",
     ] {
-        ensure!(words.contains(part), "{part:?} is not said: {words}");
+        ensure!(log.contains(part), "{part:?} is not said: {log}");
     }
 
+    // The other masters still serve the correct return and accept writes.
     for master in &others {
         let mut client = world.cluster.client(*master);
         let view: JobView = client.get(&format!("/v1/jobs/{jid}"), "").await?.value;
@@ -288,13 +323,15 @@ async fn a_master_whose_state_is_not_that_of_the_others_stops_and_comes_back() -
 
     set(&world, &others, "job_ttl_ms", 70_000).await?;
 
-    let rejoined = command(&world, odd, &["rejoin"])?;
+    // After a rejoin, the victim has the correct return and the newest write.
+    let rejoined = command(&world, victim, &["rejoin"])?;
     ensure!(rejoined.status.code() == Some(0), "{}", said(&rejoined));
-    world.start_master(odd)?;
+    world.start_master(victim)?;
     world.cluster.wait_for_voters(3).await?;
     let newest = |settings: &Value| settings["job_ttl_ms"] == serde_json::json!(70_000);
-    world.cluster.wait(odd, "the newest value", "/v1/config", newest).await?;
-    let view: JobView = world.cluster.client(odd).get(&format!("/v1/jobs/{jid}"), "").await?.value;
+    world.cluster.wait(victim, "the newest value", "/v1/config", newest).await?;
+    let view: JobView =
+        world.cluster.client(victim).get(&format!("/v1/jobs/{jid}"), "").await?.value;
     ensure!(
         view.returns.values().all(|found| found.value.to_string().contains("right")),
         "{view:?}"
@@ -302,9 +339,9 @@ async fn a_master_whose_state_is_not_that_of_the_others_stops_and_comes_back() -
     Ok(())
 }
 
-/// Runs `saltern-master COMMAND…` for a master that does not run.
-fn command(world: &World, master: usize, words: &[&str]) -> anyhow::Result<std::process::Output> {
+/// Runs `saltern-master ARGS…` with the configuration of a stopped master.
+fn command(world: &World, master: usize, args: &[&str]) -> anyhow::Result<std::process::Output> {
     let mut command = Command::new(&world.cluster.fleet.binaries().master);
-    command.args(words).arg("-c").arg(world.cluster.fleet.masters[master].config());
+    command.args(args).arg("-c").arg(world.cluster.fleet.masters[master].config());
     Ok(command.output()?)
 }

@@ -11,9 +11,11 @@ use saltern_wire::limits::FETCH_PART_BYTES_MAX;
 use saltern_wire::session::{Answer, Call, ToMaster, ToMinion};
 use std::time::Duration;
 
-/// Three times as many parts as a session's send queue holds.
+/// The number of parts that the test requests at once: three times as many as a session's send
+/// queue holds.
 const READS: u64 = 48;
 
+/// Sends a file request on the session, without waiting for the reply.
 async fn ask(session: &mut Session, sequence: u64, call: FileCall) -> anyhow::Result<()> {
     Ok(session
         .sender
@@ -21,6 +23,9 @@ async fn ask(session: &mut Session, sequence: u64, call: FileCall) -> anyhow::Re
         .await?)
 }
 
+/// Waits for the next reply to a file request, skipping unrelated messages.
+///
+/// Fails if the master sends any other reply or ends the session.
 async fn next_answer(session: &mut Session) -> anyhow::Result<FileAnswer> {
     loop {
         let message = session.receiver.recv().await?;
@@ -43,6 +48,7 @@ async fn reads_wait_for_a_slow_minion_instead_of_overflowing_its_send_queue() ->
          saltern files push $LAB/salt",
     )?;
 
+    // Connect as a minion whose messages the test controls, and wait until it is admitted.
     let mut session = rogue(&world, "reader").await?;
     shell.until("saltern key accept reader")?;
     while !matches!(session.receiver.recv().await?, ToMinion::Grant(_)) {}
@@ -63,6 +69,7 @@ async fn reads_wait_for_a_slow_minion_instead_of_overflowing_its_send_queue() ->
 
     tokio::time::sleep(Duration::from_secs(2)).await;
 
+    // Every part still arrives in full.
     for _ in 0..READS {
         let FileAnswer::Parts(parts) = next_answer(&mut session).await? else { bail!("no parts") };
         assert_eq!(parts[0].body.len(), FETCH_PART_BYTES_MAX);

@@ -1,7 +1,9 @@
-//! A batch command outlives the terminal that started it and the master that led: `-b 10%` goes on
-//! to its end, never on more than a tenth of its minions at one time, and each runs it once.
+//! A batch survives the death of the CLI that started it and of the leader. A job with `-b 10%`
+//! runs to completion, exactly once on each minion, and never on more than a tenth of the minions
+//! at a time.
 //!
-//! The command itself records when it began and ended, on each machine that runs it.
+//! The job's shell command itself records when it starts and ends on each minion, so the check does
+//! not rely on the masters.
 
 use anyhow::{Context, ensure};
 use saltern_history::overlap;
@@ -13,10 +15,10 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-/// Minions: two of them are a tenth.
+/// The number of minions, chosen so that a batch of 10% has two slots.
 const MINIONS: usize = 20;
 
-/// How many may run it at one time.
+/// The number of minions that may run the job at the same time.
 const WIDTH: usize = MINIONS / 10;
 
 /// Returns how many minions have started the command.
@@ -24,19 +26,21 @@ fn started(log: &Path) -> anyhow::Result<usize> {
     Ok(execution_log::read(log)?.len())
 }
 
+/// Polls `condition` until it returns true. Fails after `SETTLE`, naming `what` in the error.
 async fn until(
     what: &str,
-    mut met: impl AsyncFnMut() -> anyhow::Result<bool>,
+    mut condition: impl AsyncFnMut() -> anyhow::Result<bool>,
 ) -> anyhow::Result<()> {
-    let look = async {
-        while !met().await? {
+    let poll = async {
+        while !condition().await? {
             tokio::time::sleep(Duration::from_millis(30)).await;
         }
         anyhow::Ok(())
     };
-    tokio::time::timeout(SETTLE, look).await.with_context(|| format!("waited for {what}"))?
+    tokio::time::timeout(SETTLE, poll).await.with_context(|| format!("waited for {what}"))?
 }
 
+/// Returns the batch status of a job. Fails if the job is not a batch.
 fn stands(view: &JobView) -> anyhow::Result<saltern_wire::batch::BatchView> {
     view.summary.batch.context("it is a batch")
 }
@@ -45,46 +49,48 @@ fn stands(view: &JobView) -> anyhow::Result<saltern_wire::batch::BatchView> {
 async fn a_batch_goes_on_to_its_end_without_its_leader_and_without_its_terminal()
 -> anyhow::Result<()> {
     let mut world = World::up(3, MINIONS).await?;
-    let file = world.dir.path().join("marks");
+    let log = world.dir.path().join("marks");
 
-    // Minions beyond a number wait, so that the batch is under way at each step below on any
-    // machine.
+    // The file `limit` holds the number of minions that may finish; later ones wait. This keeps the
+    // batch in progress at each step below, however fast the machine is.
     let limit = world.dir.path().join("limit");
     let allow = |minions: usize| std::fs::write(&limit, minions.to_string());
     allow(2 * WIDTH)?;
-    let marks = file.display();
+    let marks = log.display();
     let allowed = limit.display();
     let wait = format!(
         "place=$(grep -c start {marks}); while sleep 0.3 && [ -e {allowed} ]; \
          do [ $place -gt 0$(cat {allowed}) ] || break; done"
     );
 
-    let script = execution_log::record(&file, &wait);
-    let mut terminal = Command::new(&world.cluster.fleet.binaries().cli)
+    // Start the batch, then kill the CLI and the leader while it is in progress.
+    let script = execution_log::record(&log, &wait);
+    let mut cli = Command::new(&world.cluster.fleet.binaries().cli)
         .args(["run", "*", "-b", "10%", "cmd.run", &script])
         .env("SALTERN_SERVER", world.cluster.fleet.server_list())
         .stdout(Stdio::null())
         .stderr(Stdio::null())
         .spawn()?;
-    until("some to have run it", async || Ok(started(&file)? >= 2 * WIDTH)).await?;
-    terminal.kill()?;
-    terminal.wait()?;
+    until("some to have run it", async || Ok(started(&log)? >= 2 * WIDTH)).await?;
+    cli.kill()?;
+    cli.wait()?;
+
     let leader = world.leader(0).await?;
     let page = world.cluster.client(leader).get::<JobPage>("/v1/jobs", "active=true").await?.value;
     let jid: JobId = page.jobs.first().context("the job is open")?.jid;
     world.kill_master(leader)?;
-    let begun = started(&file)?;
+    let begun = started(&log)?;
     let survivors: Vec<usize> = (0..3).filter(|number| *number != leader).collect();
     ensure!(begun < MINIONS, "it was over before its leader died");
 
-    // Another master leads, and what was begun goes on. A pause holds it back, whichever master
-    // leads.
+    // The batch continues under the new leader, which also honours a pause.
     let mut client = world.cluster.client_of(&survivors);
     allow(begun + WIDTH)?;
-    until("it to go on", async || Ok(started(&file)? >= begun + WIDTH)).await?;
+    until("it to go on", async || Ok(started(&log)? >= begun + WIDTH)).await?;
     let paused = world.saltern(&survivors, &["job", "pause", &jid.to_string()])?;
     ensure!(paused.status.success(), "{}", said(&paused));
 
+    // Let the running minions finish. The paused batch must start no others.
     allow(MINIONS)?;
     until("those who have it to be through", async || {
         stands(&jobs::look_up(&mut client, jid).await?)
@@ -95,20 +101,22 @@ async fn a_batch_goes_on_to_its_end_without_its_leader_and_without_its_terminal(
     let batch = stands(&view)?;
     ensure!(batch.status.paused && batch.held > 0, "it was over before it was paused: {batch:?}");
 
-    let begun = started(&file)?;
+    let begun = started(&log)?;
     ensure!(begun + batch.held as usize == MINIONS, "{begun} began, {batch:?}");
     let resumed = world.saltern(&survivors, &["job", "resume", &jid.to_string()])?;
     ensure!(resumed.status.success(), "{}", said(&resumed));
 
+    // After the resume, each minion has run the job once, within the batch size.
     let view = jobs::wait(&mut client, jid, SETTLE).await?;
     ensure!(view.returns.len() == MINIONS && view.missing.is_empty(), "{:?}", view.missing);
     ensure!(view.returns.values().all(|returned| returned.success), "{:?}", view.returns);
 
-    let begun = started(&file)?;
+    let begun = started(&log)?;
     ensure!(begun == MINIONS, "it began {begun} times on {MINIONS} minions");
-    overlap::check(&jid.to_string(), WIDTH as u64, &execution_log::read(&file)?)?;
+    overlap::check(&jid.to_string(), WIDTH as u64, &execution_log::read(&log)?)?;
 
-    // One that fails ends it for those whose turn has not come, and each minion's state says why.
+    // With `--failhard`, one failure skips the minions that have not started, and each of them is
+    // reported with that reason.
     let failing = world.saltern(
         &survivors,
         &["run", "*", "-b", "2", "--failhard", "cmd.run", "exit 3", "-o", "json"],

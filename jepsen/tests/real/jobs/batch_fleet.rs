@@ -1,9 +1,8 @@
-//! Batch jobs over three hundred minions, through the deaths of the leader and of the terminal that
-//! started them.
+//! Batches on 300 minions survive the death of the leader and of the CLI that started them.
 //!
-//! How many ran a job at one time is counted by the minions themselves, where they run it: all of
-//! them are in one process, which notes a beginning before the job begins and an end before any
-//! master hears of it. What masters say of turns is not believed.
+//! The minions themselves count how many of them run a job at the same time, so the tests do not
+//! trust the masters' record of slots. All minions live in one process, the swarm. It records a
+//! start before the job begins, and an end before any master learns of it.
 
 use anyhow::{Context, ensure};
 use saltern_jepsen::real::{SETTLE, Wish, World, said, swarm};
@@ -17,71 +16,73 @@ use saltern_wire::testing::swarm::Mark;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-/// Minions: a tenth of them is thirty.
+/// The number of simulated minions, so that a batch of 10% has 30 slots.
 const MINIONS: usize = 300;
 
-/// How many may run a job at one time.
+/// The number of minions that may run a job with `-b 10%` at the same time.
 const WIDTH: u64 = MINIONS as u64 / 10;
 
-/// A cluster whose leaders die, with its fleet.
+/// A test cluster of three masters with a swarm of simulated minions.
 struct Stage {
     world: World,
     swarm: Swarm,
 }
 
 impl Stage {
-    /// What the minions did for a job.
+    /// Returns the minions' own statistics for a job: how many started it, when, and the most that
+    /// ran it at the same time.
     async fn mark(&mut self, jid: JobId) -> anyhow::Result<Mark> {
         self.swarm.order(&format!("job {jid}")).await?.mark.context("it counts them")
     }
 
-    /// Waits until `count` minions have begun the job.
+    /// Waits until at least `count` minions have started the job.
     async fn begun(&mut self, jid: JobId, count: u64) -> anyhow::Result<()> {
-        let look = async {
+        let poll = async {
             while self.mark(jid).await?.count < count {
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
             anyhow::Ok(())
         };
 
-        tokio::time::timeout(SETTLE, look)
+        tokio::time::timeout(SETTLE, poll)
             .await
             .with_context(|| format!("waited for {count} to begin {jid}"))?
     }
 
-    /// Kills the leader, as soon as `met` by the job at every master that is left; starts it again
-    /// and waits until it serves.
+    /// Kills the current leader and returns its index.
     async fn kill_leader(&mut self) -> anyhow::Result<usize> {
         let leader = self.world.leader(0).await?;
         self.world.kill_master(leader)?;
         Ok(leader)
     }
 
+    /// Starts the master with index `number` again and waits until it serves requests.
     async fn start(&mut self, number: usize) -> anyhow::Result<()> {
         self.world.start_master(number)?;
         self.world.cluster.wait_for_serving(number, SETTLE).await?;
         Ok(())
     }
 
-    /// The job as a master shows it that was not killed.
+    /// Looks up the job at any master except the one with index `killed`.
     async fn view(&self, killed: usize, jid: JobId) -> anyhow::Result<JobView> {
         let survivors: Vec<usize> = (0..3).filter(|number| *number != killed).collect();
         Ok(jobs::look_up(&mut self.world.cluster.client_of(&survivors), jid).await?)
     }
 
-    /// Waits until the job stands as wanted.
+    /// Polls the masters other than `killed` until the job's batch status satisfies `condition`,
+    /// and returns that status. `what` describes the condition in the timeout error.
     async fn stands(
         &self,
         killed: usize,
         jid: JobId,
         what: &str,
-        met: impl Fn(&BatchView) -> bool,
+        condition: impl Fn(&BatchView) -> bool,
     ) -> anyhow::Result<BatchView> {
-        let look = async {
+        let poll = async {
             loop {
-                // Between two leaders the request may fail.
+                // The request may fail during an election.
                 if let Ok(view) = self.view(killed, jid).await
-                    && let Some(batch) = view.summary.batch.filter(|batch| met(batch))
+                    && let Some(batch) = view.summary.batch.filter(|batch| condition(batch))
                 {
                     return batch;
                 }
@@ -89,55 +90,62 @@ impl Stage {
             }
         };
 
-        tokio::time::timeout(SETTLE, look)
+        tokio::time::timeout(SETTLE, poll)
             .await
             .with_context(|| format!("waited for {jid} to be {what}"))
     }
 
-    /// Waits until every minion is settled at a master that was not killed.
+    /// Waits until the job has a final result for every minion, and returns the job. Queries a
+    /// master other than `killed`.
     async fn done(&self, killed: usize, jid: JobId) -> anyhow::Result<JobView> {
         let survivor = (killed + 1) % 3;
         Ok(jobs::wait(&mut self.world.cluster.client(survivor), jid, SETTLE).await?)
     }
 
-    fn saltern(&self, killed: usize, words: &[&str]) -> anyhow::Result<()> {
+    /// Runs `saltern` with `arguments` against the masters other than `killed`, and checks that it
+    /// succeeds.
+    fn saltern(&self, killed: usize, arguments: &[&str]) -> anyhow::Result<()> {
         let survivors: Vec<usize> = (0..3).filter(|number| *number != killed).collect();
-        let output = self.world.saltern(&survivors, words)?;
-        ensure!(output.status.success(), "saltern {words:?}: {}", said(&output));
+        let output = self.world.saltern(&survivors, arguments)?;
+        ensure!(output.status.success(), "saltern {arguments:?}: {}", said(&output));
         Ok(())
     }
 }
 
-/// No master is killed.
+/// The value to pass as the index of the killed master when all masters are running.
 const NONE_KILLED: usize = usize::MAX - 1;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn batches_over_three_hundred_minions_outlive_leaders_and_terminals() -> anyhow::Result<()> {
     let world = World::masters_of(Wish { masters: 3, ..Wish::default() }).await?;
     let swarm = swarm::attach(&world, MINIONS, "").await?;
-    let mut stage = Stage { world, swarm };
-    a_tenth_at_a_time_to_the_end(&mut stage).await?;
-    places_rest_and_a_failure_ends_it(&mut stage).await?;
-    what_operators_decide_outlives_the_leader(&mut stage).await?;
-    let figures = stage.swarm.figures().await?;
+    let mut fleet = Stage { world, swarm };
+
+    a_tenth_at_a_time_to_the_end(&mut fleet).await?;
+    places_rest_and_a_failure_ends_it(&mut fleet).await?;
+    what_operators_decide_outlives_the_leader(&mut fleet).await?;
+
+    let figures = fleet.swarm.figures().await?;
     ensure!(figures.doubled == 0, "{} jobs began twice on a minion", figures.doubled);
 
-    stage.swarm.quit().await?;
+    fleet.swarm.quit().await?;
     Ok(())
 }
 
-/// Through the death of the terminal and of the leader, a tenth at a time.
-async fn a_tenth_at_a_time_to_the_end(stage: &mut Stage) -> anyhow::Result<()> {
-    let mut terminal = Command::new(&stage.world.cluster.fleet.binaries().cli)
+/// Checks that a batch of 10% runs once on every minion and keeps to its size, although the CLI and
+/// the leader are killed.
+async fn a_tenth_at_a_time_to_the_end(fleet: &mut Stage) -> anyhow::Result<()> {
+    let mut cli = Command::new(&fleet.world.cluster.fleet.binaries().cli)
         .args(["run", "*", "-b", "10%", "test.sleep", "0.3"])
-        .env("SALTERN_SERVER", stage.world.cluster.fleet.server_list())
+        .env("SALTERN_SERVER", fleet.world.cluster.fleet.server_list())
         .stdout(Stdio::null())
         .stderr(Stdio::null())
         .spawn()?;
 
-    let opened = async {
+    // The CLI runs in the background, so get the job id from a master.
+    let find_job = async {
         loop {
-            let page = stage
+            let page = fleet
                 .world
                 .cluster
                 .client(0)
@@ -151,61 +159,70 @@ async fn a_tenth_at_a_time_to_the_end(stage: &mut Stage) -> anyhow::Result<()> {
         }
     };
 
-    let jid =
-        tokio::time::timeout(SETTLE, opened).await.context("waited for the job to be opened")??;
-    stage.begun(jid, 2 * WIDTH).await?;
-    terminal.kill()?;
-    terminal.wait()?;
-    let killed = stage.kill_leader().await?;
+    let jid = tokio::time::timeout(SETTLE, find_job)
+        .await
+        .context("waited for the job to be opened")??;
 
-    // On a very busy machine that may be all of them; batch.rs holds its minions back.
-    let begun = stage.mark(jid).await?.count;
-    let view = stage.done(killed, jid).await?;
+    // Kill the CLI and the leader once the batch is under way.
+    fleet.begun(jid, 2 * WIDTH).await?;
+    cli.kill()?;
+    cli.wait()?;
+    let killed = fleet.kill_leader().await?;
+
+    // On a very busy machine all minions may have started by now. The test in `batch.rs` rules that
+    // out by holding its minions back.
+    let begun = fleet.mark(jid).await?.count;
+    let view = fleet.done(killed, jid).await?;
     ensure!(view.returns.len() == MINIONS && view.missing.is_empty(), "{:?}", view.missing);
     ensure!(view.returns.values().all(|returned| returned.success));
 
-    let mark = stage.mark(jid).await?;
+    let stats = fleet.mark(jid).await?;
     println!(
         "{} of {MINIONS} ran it in {:.1} s, {} at one time at most; \
          {begun} had begun when the leader died",
-        mark.count,
-        (mark.last_us - mark.first_us) as f64 / 1e6,
-        mark.most
+        stats.count,
+        (stats.last_us - stats.first_us) as f64 / 1e6,
+        stats.most
     );
 
-    ensure!(mark.count == MINIONS as u64, "it began {} times on {MINIONS} minions", mark.count);
-    ensure!(mark.most <= WIDTH, "{} ran it at one time, {WIDTH} may", mark.most);
-    stage.start(killed).await
+    ensure!(stats.count == MINIONS as u64, "it began {} times on {MINIONS} minions", stats.count);
+    ensure!(stats.most <= WIDTH, "{} ran it at one time, {WIDTH} may", stats.most);
+    fleet.start(killed).await
 }
 
-/// `--batch-wait` holds places back through the death of the leader, and `--failhard` ends a job at
-/// its first failure.
-async fn places_rest_and_a_failure_ends_it(stage: &mut Stage) -> anyhow::Result<()> {
+/// Checks that `--batch-wait` delays the reuse of slots even across a change of leader, and that
+/// `--failhard` ends a job at its first failure.
+async fn places_rest_and_a_failure_ends_it(fleet: &mut Stage) -> anyhow::Result<()> {
     const FEW: u32 = 60;
     const REST: Duration = Duration::from_millis(1500);
+
+    // Run four rounds of 15 minions, and kill the leader once the second round has started.
     let size = "15".parse()?;
     let batch = Batch { size, wait_ms: u64::try_from(REST.as_millis())?, failhard: true };
     let mut job = jobs::for_all("test.sleep", &[serde_json::json!(0.1)]);
-    (job.batch, job.subset) = (Some(batch), Some(FEW));
-    let jid = jobs::submit(&mut stage.world.cluster.client(0), &job).await?.jid;
-    stage.begun(jid, 16).await?;
-    let killed = stage.kill_leader().await?;
-    let view = stage.done(killed, jid).await?;
+    job.batch = Some(batch);
+    job.subset = Some(FEW);
+    let jid = jobs::submit(&mut fleet.world.cluster.client(0), &job).await?.jid;
+    fleet.begun(jid, 16).await?;
+    let killed = fleet.kill_leader().await?;
+    let view = fleet.done(killed, jid).await?;
     ensure!(view.returns.len() == FEW as usize && view.missing.is_empty(), "{:?}", view.missing);
 
-    let mark = stage.mark(jid).await?;
-    let took = Duration::from_micros(mark.last_us - mark.first_us);
+    // Three waits lie between the four rounds.
+    let stats = fleet.mark(jid).await?;
+    let took = Duration::from_micros(stats.last_us - stats.first_us);
     println!(
         "{FEW} in fours of 15, resting {REST:?} between them: {took:?}, {} at one time at most",
-        mark.most
+        stats.most
     );
-    ensure!(mark.count == u64::from(FEW) && mark.most <= 15, "{mark:?}");
+    ensure!(stats.count == u64::from(FEW) && stats.most <= 15, "{stats:?}");
     ensure!(took >= 3 * REST, "places did not rest: {took:?}");
-    stage.start(killed).await?;
+    fleet.start(killed).await?;
 
+    // With `failhard`, a failing job starts at most two rounds and skips all other minions.
     let mut job = jobs::for_all("test.fail", &[]);
     job.batch = Some(Batch { size, wait_ms: 0, failhard: true });
-    let view = jobs::run(&mut stage.world.cluster.client(0), &job, SETTLE).await?;
+    let view = jobs::run(&mut fleet.world.cluster.client(0), &job, SETTLE).await?;
     let skipped = view.missing.iter().filter(|missing| missing.state == Progress::Skipped).count();
     ensure!(
         skipped == view.missing.len() && skipped + view.returns.len() == MINIONS,
@@ -219,34 +236,40 @@ async fn places_rest_and_a_failure_ends_it(stage: &mut Stage) -> anyhow::Result<
     Ok(())
 }
 
-/// Pause, resume and kill, each acknowledged and each through the death of the leader.
-async fn what_operators_decide_outlives_the_leader(stage: &mut Stage) -> anyhow::Result<()> {
+/// Checks that an acknowledged pause, resume or kill of a batch stays in effect after the leader is
+/// killed.
+async fn what_operators_decide_outlives_the_leader(fleet: &mut Stage) -> anyhow::Result<()> {
     let mut job = jobs::for_all("test.sleep", &[serde_json::json!(0.4)]);
     job.batch = Some(Batch { size: "10%".parse()?, wait_ms: 0, failhard: false });
-    let jid = jobs::submit(&mut stage.world.cluster.client(0), &job).await?.jid;
+    let jid = jobs::submit(&mut fleet.world.cluster.client(0), &job).await?.jid;
     let name = jid.to_string();
-    stage.begun(jid, WIDTH + 1).await?;
-    stage.saltern(NONE_KILLED, &["job", "pause", &name])?;
-    let killed = stage.kill_leader().await?;
-    let batch = stage
+    fleet.begun(jid, WIDTH + 1).await?;
+
+    // Pause: under the new leader, running minions finish and no others start.
+    fleet.saltern(NONE_KILLED, &["job", "pause", &name])?;
+    let killed = fleet.kill_leader().await?;
+    let batch = fleet
         .stands(killed, jid, "paused and at rest", |batch| {
             batch.status.paused && batch.running == 0
         })
         .await?;
     ensure!(batch.status.paused && batch.held > 0, "it was over before it was paused: {batch:?}");
 
-    let begun = stage.mark(jid).await?.count;
+    let begun = fleet.mark(jid).await?.count;
     ensure!(begun + u64::from(batch.held) == MINIONS as u64, "{begun} began, {batch:?}");
-    stage.start(killed).await?;
-    ensure!(stage.mark(jid).await?.count == begun, "a minion's turn came in a pause");
+    fleet.start(killed).await?;
+    ensure!(fleet.mark(jid).await?.count == begun, "a minion's turn came in a pause");
 
-    stage.saltern(NONE_KILLED, &["job", "resume", &name])?;
-    let killed = stage.kill_leader().await?;
-    stage.begun(jid, begun + 1).await?;
-    stage.saltern(killed, &["job", "kill", &name])?;
-    stage.start(killed).await?;
-    let killed = stage.kill_leader().await?;
-    let view = stage.done(killed, jid).await?;
+    // Resume: under the new leader, more minions start.
+    fleet.saltern(NONE_KILLED, &["job", "resume", &name])?;
+    let killed = fleet.kill_leader().await?;
+    fleet.begun(jid, begun + 1).await?;
+
+    // Kill: under the new leader, the queued minions never run the job.
+    fleet.saltern(killed, &["job", "kill", &name])?;
+    fleet.start(killed).await?;
+    let killed = fleet.kill_leader().await?;
+    let view = fleet.done(killed, jid).await?;
     let spared = view.missing.iter().filter(|missing| missing.state == Progress::Killed).count();
     ensure!(
         spared == view.missing.len() && spared + view.returns.len() == MINIONS,
@@ -257,12 +280,12 @@ async fn what_operators_decide_outlives_the_leader(stage: &mut Stage) -> anyhow:
         view.summary.batch.and_then(|batch| batch.status.end_reason) == Some(EndReason::Killed)
     );
 
-    let mark = stage.mark(jid).await?;
-    println!("ended after {} of {MINIONS}, {} at one time at most", mark.count, mark.most);
+    let stats = fleet.mark(jid).await?;
+    println!("ended after {} of {MINIONS}, {} at one time at most", stats.count, stats.most);
     ensure!(
-        spared > 0 && mark.count <= (MINIONS - spared) as u64 + WIDTH,
-        "{mark:?}, {spared} were spared"
+        spared > 0 && stats.count <= (MINIONS - spared) as u64 + WIDTH,
+        "{stats:?}, {spared} were spared"
     );
-    ensure!(mark.most <= WIDTH, "{mark:?}");
-    stage.start(killed).await
+    ensure!(stats.most <= WIDTH, "{stats:?}");
+    fleet.start(killed).await
 }

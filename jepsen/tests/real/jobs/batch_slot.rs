@@ -1,5 +1,5 @@
-//! P17 on real processes: a batch of one runs on one host at a time, although the first host hears
-//! the offer and cannot answer.
+//! Promise P17 on real processes: a batch of size 1 runs on only one host at a time, even if the
+//! first host receives the offer of the slot but its replies are lost.
 
 use crate::support::namespace;
 use crate::support::packet_filter;
@@ -12,11 +12,12 @@ use saltern_wire::batch::{Batch, BatchSize};
 use saltern_wire::job::Progress;
 use std::path::Path;
 
+/// The full name of the test, which runs itself again inside a network namespace.
 const TEST: &str =
     "jobs::batch_slot::a_host_whose_packets_are_dropped_does_not_run_beside_the_next_one";
 
-/// Keeps the second minion on its session on a busy machine, because it cannot open another one
-/// while packets are dropped.
+/// Minion settings with long timeouts. They keep the second minion's session alive on a busy
+/// machine, because it cannot open another one while packets are dropped.
 const PATIENT_MINIONS: &str = "ping_timeout_ms: 30000\nkeepalive_silence_ms_max: 30000\n";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -61,6 +62,7 @@ async fn a_host_whose_packets_are_dropped_does_not_run_beside_the_next_one() -> 
             .await?
             .jid;
 
+    // The first host's slot expires and goes to the second host. The two must not overlap.
     eventually(async || {
         let executions = execution_log::read(&log)?;
         ensure!(
@@ -83,7 +85,8 @@ async fn a_host_whose_packets_are_dropped_does_not_run_beside_the_next_one() -> 
     .await?;
     overlap::check(&jid.to_string(), 1, &executions)?;
 
-    // The first host did get the offer. When it is heard again, it learns that its slot is gone.
+    // Prove that the first host did receive the offer: once its packets get through again, it
+    // claims the slot and is denied.
     ensure!(packet_filter::dropped()? > 0, "no packet was dropped");
     packet_filter::heal()?;
 
@@ -114,10 +117,11 @@ fn batch_of_one(log: &Path, script: &str) -> Submit {
     }
 }
 
-/// Drops what the process `pid` sends on its TCP connections, and every new connection to
-/// `session_port`.
+/// Drops the packets that the process `pid` sends on its TCP connections, and every new connection
+/// to `session_port`.
 ///
-/// All minions share one address, so only its source ports tell a minion's packets from the others.
+/// All minions share one address, so a minion's packets can be recognised only by their source
+/// ports.
 fn drop_outgoing_packets(pid: u32, session_port: u16) -> anyhow::Result<()> {
     let sockets = packet_filter::tool("ss")
         .arg("-Htnp")

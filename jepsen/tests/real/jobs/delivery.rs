@@ -5,38 +5,46 @@ use saltern_lab::fleet::jobs;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// Minions of the fleet that is spread over all masters.
+/// The number of minions in the test that needs at least one minion on each master.
 const MINIONS: usize = 12;
 
-/// Jobs of a burst: times eight minions, more than a hundred returns.
+/// The number of jobs in a burst. With eight minions, a burst has more than a hundred returns.
 const JOBS: usize = 14;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_job_taken_by_any_master_reaches_minions_of_each_and_is_the_same_at_all_three()
 -> anyhow::Result<()> {
     let world = spread_over_all_masters().await?;
-    for taker in 0..3 {
-        let mut client = world.cluster.client(taker);
+    for submitted_at in 0..3 {
+        let mut client = world.cluster.client(submitted_at);
         let view =
             jobs::run(&mut client, &jobs::for_all("test.ping", &[]), Duration::from_secs(20))
                 .await?;
-        assert_eq!(view.returns.len(), MINIONS, "through master {}: {:?}", taker + 1, view.missing);
+        assert_eq!(
+            view.returns.len(),
+            MINIONS,
+            "through master {}: {:?}",
+            submitted_at + 1,
+            view.missing
+        );
         assert!(
             view.returns.values().all(|returned| returned.value == serde_json::Value::Bool(true))
         );
-        for asked in 0..3 {
-            let mut client = world.cluster.client(asked);
+        for read_at in 0..3 {
+            let mut client = world.cluster.client(read_at);
             let same = jobs::wait(&mut client, view.summary.jid, Duration::from_secs(20)).await?;
-            assert_eq!(same, view, "job show at master {}", asked + 1);
+            assert_eq!(same, view, "job show at master {}", read_at + 1);
         }
     }
 
     Ok(())
 }
 
-/// A fleet with a minion on each master. Minions choose by a hash of their name and the master's
-/// address, which differs from run to run; with so many of them one try in forty leaves a master
-/// without.
+/// Starts a test cluster in which each of the three masters has at least one minion attached.
+///
+/// A minion chooses its master by a hash of its name and the master's address, and addresses differ
+/// between runs. About one attempt in forty leaves a master without a minion, so this function
+/// makes up to five attempts.
 async fn spread_over_all_masters() -> anyhow::Result<World> {
     let mut attached = BTreeSet::new();
     for _ in 0..5 {
@@ -53,14 +61,14 @@ async fn spread_over_all_masters() -> anyhow::Result<World> {
     anyhow::bail!("minions are attached to {attached:?} only")
 }
 
-/// Which master dies in the middle of a burst.
+/// The master that a test kills in the middle of a burst of jobs.
 #[derive(Debug, Clone, Copy)]
 enum Victim {
     Leader,
     Follower,
-    /// The one that takes the jobs.
+    /// The master to which the client submits the jobs.
     Taker,
-    /// The one that minion-1 is attached to.
+    /// The master that minion-1 is attached to.
     MasterOfAMinion,
 }
 
@@ -76,15 +84,15 @@ async fn whichever_master_dies_in_the_middle_no_return_is_lost_or_doubled() -> a
         };
 
         let survivors: Vec<usize> = (0..3).filter(|other| *other != number).collect();
-        let takers = match victim {
-            // The one that dies takes jobs as long as it lives; the client goes on to another by
-            // itself.
+        let submit_to = match victim {
+            // The client submits to the victim while that is alive, and then fails over by itself.
             Victim::Taker => vec![number, survivors[0], survivors[1]],
             Victim::Leader | Victim::Follower | Victim::MasterOfAMinion => survivors.clone(),
         };
 
+        // Submit a burst of jobs, and kill the victim halfway through.
         let mut burst = world.burst(&format!("{victim:?}"), 0.2)?;
-        let mut client = world.cluster.client_of(&takers);
+        let mut client = world.cluster.client_of(&submit_to);
         for job in 0..JOBS {
             if job == JOBS / 2 {
                 world.kill_master(number)?;
@@ -93,6 +101,7 @@ async fn whichever_master_dies_in_the_middle_no_return_is_lost_or_doubled() -> a
             tokio::time::sleep(Duration::from_millis(40)).await;
         }
 
+        // Every return is recorded exactly once, on the survivors and on the restarted victim.
         let tally = world.settle(&burst, &survivors).await?;
         assert_exact(&tally, JOBS * 8, &format!("{victim:?} died"));
         world.start_master(number)?;

@@ -1,5 +1,5 @@
-//! Minions that are away while jobs are submitted: each gets what is still its own when it comes
-//! back, and nothing else.
+//! Minions that are offline while jobs are submitted. On reconnecting, each minion gets the jobs
+//! that are still queued for it, and no others.
 
 use saltern_jepsen::real::{SETTLE, World, said};
 use saltern_lab::fleet::jobs;
@@ -10,8 +10,9 @@ use saltern_wire::target::TargetKind;
 
 const DAY_MS: u64 = 24 * 3600 * 1000;
 
-/// One minion is away, one comes back too late for a job that did not wait, one is deleted
-/// meanwhile. The master that took the jobs is dead by the time they come back.
+/// Checks which jobs three offline minions run after they reconnect. Minion-1 runs a queued job.
+/// Minion-2 runs it too, but not a second job that has expired. Minion-3 runs nothing, because its
+/// key was deleted meanwhile. The master that accepted the jobs is dead by then.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn minions_that_were_away_get_what_is_queued_for_them_once_and_nothing_that_is_not()
 -> anyhow::Result<()> {
@@ -20,6 +21,7 @@ async fn minions_that_were_away_get_what_is_queued_for_them_once_and_nothing_tha
         minion.process.take().ok_or_else(|| anyhow::anyhow!("{} runs", minion.id))?.kill();
     }
 
+    // Queue a long-lived job for all minions and a short-lived one for minion-2.
     let marks = world.dir.path().join("marks");
     let shell = format!("echo started >> {}", marks.display());
     let mut queued = jobs::job(TargetKind::Glob, "*", "cmd.run", &[shell.into()]);
@@ -38,6 +40,7 @@ async fn minions_that_were_away_get_what_is_queued_for_them_once_and_nothing_tha
         [Progress::Expired]
     );
 
+    // Bring the minions back after killing the master that accepted the jobs.
     world.kill_master(0)?;
     let mut client = world.cluster.client_of(&[1, 2]);
     for number in 0..3 {
@@ -54,7 +57,8 @@ async fn minions_that_were_away_get_what_is_queued_for_them_once_and_nothing_tha
         view.missing.iter().map(|missing| (missing.minion.as_str(), missing.state)).collect();
     assert_eq!(missing, [("minion-3", Progress::Unreachable)]);
 
-    // The deleted one has enrolled anew. Accepted, it works, and is asked for nothing of its past.
+    // The deleted minion has submitted its key again. Once accepted, it runs new jobs but none from
+    // before its deletion.
     let pending = |keys: &Vec<KeyView>| keys.iter().any(|key| key.state == KeyState::Pending);
     world.cluster.wait(1, "its key to be pending", "/v1/keys", pending).await?;
     world.cluster.accept_all(1).await?;

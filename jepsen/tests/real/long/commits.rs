@@ -1,5 +1,5 @@
-//! The part of the attack list that sends commits. With development builds it takes several
-//! minutes.
+//! The attacks that send hostile git commits to the masters. They take several minutes with a debug
+//! build.
 
 use crate::security::attack::withstands;
 use saltern_jepsen::attack::cost::entrances::Input;

@@ -1,5 +1,5 @@
-//! Pillar from real Vault, sops, gpg and HTTP; and secrets through everything that can happen to
-//! masters.
+//! Tests of pillar data from real Vault, sops, gpg and HTTP sources, and of secrets across key
+//! rotation, removal of a master, recovery and restore.
 
 use crate::states::pillar::{Lab, ask};
 use crate::support::backup_steps::{master_command, restore};
@@ -14,9 +14,11 @@ use std::fs;
 use std::net::TcpListener;
 use std::path::Path;
 
-/// Where `ops/setup --all` puts them.
+/// The directory into which `ops/setup --all` installs the external pillar tools, such as `vault`.
 const TOOLS: &str = "${XDG_CACHE_HOME:-$HOME/.cache}/saltern/pillar-tools/bin";
 
+/// Master settings with one external pillar source of each kind. The test replaces `VAULT` and
+/// `WEB` with the addresses of its servers.
 const SOURCES: &str = "pillar_host_access: true
 vault: {url: 'http://VAULT', token_secret: vault/token}
 ext_pillar:
@@ -28,17 +30,20 @@ ext_pillar:
   - vault: path=secret/absent
 ";
 
+/// A shell script that creates keys and two encrypted pillar files, one for gpg and one for sops.
 const ENCRYPT: &str = r#"set -e; cd $LAB; mkdir -p -m 700 keys pillar; export GNUPGHOME=$LAB/keys
 gpg -q --batch --passphrase '' --quick-gen-key pillar future-default
 { printf '#!yaml|gpg\ngpg:\n  - |\n'; echo from-gpg | gpg -qear pillar | sed 's/^/    /'; } > pillar/gpg.sls
 age-keygen -o keys/age.txt
 echo 'encrypted: from-sops' | sops -e --input-type yaml --output-type yaml --age $(age-keygen -y keys/age.txt) /dev/stdin > pillar/sops.sls"#;
 
+/// A shell script that stores test data in Vault and gives the cluster a token to read it.
 const FILL_VAULT: &str = r#"set -e; vault secrets enable -path=old -version=1 kv; vault kv put old/blue first=from-kv1
 echo 'path "secret/data/*" { capabilities = ["read"] }
 path "old/*" { capabilities = ["read"] }' | vault policy write pillar -
 vault token create -policy=pillar -field=token | saltern secret set vault/token"#;
 
+/// An unencrypted pillar file that runs a command on the master and reads the mine.
 const PLAIN: &str = "host: {{ salt['cmd.run']('echo from-host') }}
 mined: {{ salt.saltutil.runner('mine.get', tgt='*', fun='word') | json }}";
 
@@ -48,9 +53,12 @@ async fn every_external_source_is_merged_and_one_that_fails_stops_the_run() -> R
     let path = lab
         .run(&format!("test -x {TOOLS}/vault && echo {TOOLS}:$PATH"))
         .context("run ops/setup --all")?;
-    let free = || TcpListener::bind((lab.world.cluster.fleet.masters[0].address, 0))?.local_addr();
-    let vault = free()?;
-    let web = free()?;
+
+    // Start a Vault server and a web server on free ports.
+    let free_address =
+        || TcpListener::bind((lab.world.cluster.fleet.masters[0].address, 0))?.local_addr();
+    let vault = free_address()?;
+    let web = free_address()?;
 
     let dir = lab.world.dir.path().to_owned();
     let tools = format!("export PATH={path} VAULT_ADDR=http://{vault} VAULT_TOKEN=root");
@@ -74,6 +82,7 @@ async fn every_external_source_is_merged_and_one_that_fails_stops_the_run() -> R
         web.port()
     ))?;
 
+    // Give each source a value that shows where it came from.
     lab.write("www/Linux/minion-1", r#"{"web": "from-http"}"#)?;
     lab.write("prod/top.sls", "prod: {'*': [stage]}")?;
     lab.write("prod/stage.sls", "stage: from-prod")?;
@@ -82,6 +91,8 @@ async fn every_external_source_is_merged_and_one_that_fails_stops_the_run() -> R
         "{tools}; curl -f http://{web} && vault kv put secret/minions/minion-1 second=from-kv2"
     ))?;
     lab.run(&format!("{tools}; {ENCRYPT}\n{FILL_VAULT}"))?;
+
+    // Pillar from a watched directory and from sops works without `pillar_host_access`.
     lab.world.cluster.fleet.masters[0].environment.extend([("PATH".into(), path)]);
     configure(&mut lab, 0, "gpg_keydir: $LAB/keys\npillar_roots: {prod: [$LAB/prod]}\n").await?;
     lab.until("saltern pillar show minion-1 | grep from-prod")
@@ -90,6 +101,7 @@ async fn every_external_source_is_merged_and_one_that_fails_stops_the_run() -> R
     lab.says("saltern pillar show minion-1", 0, &["from-sops"])
         .context("without pillar_host_access")?;
 
+    // With all sources configured, the minion's pillar has a value from each.
     configure(
         &mut lab,
         0,
@@ -99,7 +111,7 @@ async fn every_external_source_is_merged_and_one_that_fails_stops_the_run() -> R
     lab.run("salt minion-1 mine.send word from-mine mine_function=test.echo")?;
     lab.push("pillar", &[("top.sls", "base: {'*': [gpg, sops, plain]}"), ("plain.sls", PLAIN)])?;
 
-    let all = [
+    let expected_values = [
         "from-gpg",
         "from-sops",
         "from-host",
@@ -110,9 +122,10 @@ async fn every_external_source_is_merged_and_one_that_fails_stops_the_run() -> R
         "from-kv1",
     ];
 
-    lab.says("salt minion-1 pillar.items unmask=True", 0, &all)?;
+    lab.says("salt minion-1 pillar.items unmask=True", 0, &expected_values)?;
     lab.says("saltern pillar explain minion-1 nested:first", 0, &["ext_pillar 5 (vault)"])?;
 
+    // A value that changes in Vault is visible at once.
     lab.says(
         &format!(
             "{tools}; vault kv put old/blue first=newer; \
@@ -122,20 +135,23 @@ async fn every_external_source_is_merged_and_one_that_fails_stops_the_run() -> R
         &["newer"],
     )?;
 
+    // Oversized data and a crash of the renderer are reported as errors.
     lab.push("pillar", &[("plain.sls", "a: &a {{ 'x' * 1000000 }}\nb: [{{ '*a, ' * 17 }}]")])?;
     lab.says("! salt minion-1 pillar.ls", 0, &[": serve large data as files"])?;
     lab.push("pillar", &[("plain.sls", "a: {{ 'x'.ljust(2 ** 63 + 1) }}")])?;
     lab.says("! salt minion-1 pillar.ls", 0, &["the renderer has crashed"])?;
     lab.push("pillar", &[("plain.sls", "")])?;
 
-    // From the last source to the first, so that each is the first to fail.
-    let fails = |harm: &str, place: &str, cause: &str| {
+    // Break the sources from last to first, so that the one just broken is always the first to
+    // fail. `fails` runs the shell command `sabotage`, then checks that a state run is refused and
+    // that the error names `location` and `reason`.
+    let fails = |sabotage: &str, location: &str, reason: &str| {
         lab.says(
-            &format!("{tools}; cd $LAB; {harm}; ! salt minion-1 state.single test.nop x"),
+            &format!("{tools}; cd $LAB; {sabotage}; ! salt minion-1 state.single test.nop x"),
             0,
-            &["Pillar failed to render", place],
+            &["Pillar failed to render", location],
         )?;
-        lab.says("! saltern pillar show minion-1", 0, &[place, cause]).map(drop)
+        lab.says("! saltern pillar show minion-1", 0, &[location, reason]).map(drop)
     };
 
     fails(
@@ -167,7 +183,7 @@ async fn every_external_source_is_merged_and_one_that_fails_stops_the_run() -> R
     lab.run("gpgconf --homedir $LAB/keys --kill gpg-agent").map(drop)
 }
 
-/// More minions than a master has workers.
+/// A number of minions that exceeds the number of pillar workers on a master.
 const CROWD: usize = 10;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -179,18 +195,25 @@ async fn a_slow_source_holds_up_no_other_minion_and_a_request_gets_one_rendering
         "pillar_timeout_seconds: 2\next_pillar: [cmd_yaml: 'cd $LAB; id=%s; . ./source']\n",
     )
     .await?;
+
+    // The source returns only once it is running for all minions at the same time.
     lab.write(
         "source",
         &format!("touch in-$id; until test $(ls -d in-* | wc -l) = {CROWD}; do sleep .3; done"),
     )?;
     lab.run("salt '*' test.ping && salt '*' saltutil.refresh_pillar")?;
 
+    // The source prints its process id, so equal results mean that it ran only once. Repeating a
+    // request must not render again.
     let minion = Socket::of(&lab.world.cluster.fleet.minions[0].data());
-    let request = |asked| Call::Pillar(PillarRequest { asked, ..PillarRequest::default() });
+    let request =
+        |request_id| Call::Pillar(PillarRequest { asked: request_id, ..PillarRequest::default() });
     lab.write("source", "echo process: $$")?;
-    let [first, second, again] = [1, 2, 1].map(|asked| ask(&minion, &request(asked)));
+    let [first, second, again] = [1, 2, 1].map(|request_id| ask(&minion, &request(request_id)));
     ensure!(first.is_ok() && first != second && first == again, "{first:?} {second:?} {again:?}");
 
+    // A slow rendering is reported as pending. Polling again returns its failure without running
+    // the source a second time.
     lab.write("source", "echo asked >> calls; until test -e go; do sleep .1; done; false")?;
     ensure!(minion.ask(request(3)) == Ok(Answer::Pillar(PillarPart::PENDING)));
     lab.write("go", "")?;
@@ -199,11 +222,13 @@ async fn a_slow_source_holds_up_no_other_minion_and_a_request_gets_one_rendering
             && lab.run("cat $LAB/calls")? == "asked"
     );
 
+    // The error output of a source is shortened, and secrets in it are masked.
     lab.run("echo Zebra7Quartz9 | saltern secret set a --minion minion-1")?;
     lab.write("source", "yes Zebra7Quartz9 | head -300 >&2; false")?;
-    let said = lab.says("! saltern pillar show minion-1 2>&1", 0, &["(secret) (secret)"])?;
-    ensure!(said.len() < 1500 && !said.contains(['Z', '9']), "{said}");
+    let printed = lab.says("! saltern pillar show minion-1 2>&1", 0, &["(secret) (secret)"])?;
+    ensure!(printed.len() < 1500 && !printed.contains(['Z', '9']), "{printed}");
 
+    // A template that never finishes is stopped by the timeout.
     let endless =
         "{% set s = 'x' * 9000000 %}{% for _ in range(99999) %}{% do s.upper() %}{% endfor %}";
     lab.write(
@@ -211,12 +236,12 @@ async fn a_slow_source_holds_up_no_other_minion_and_a_request_gets_one_rendering
         &format!("{{% if grains.id == 'minion-1' %}}{endless}{{% endif %}}"),
     )?;
 
-    // On a busy machine even the check of the syntax may meet the limit.
+    // Retry, because on a busy machine even the syntax check of the push may time out.
     lab.until("saltern files push --pillar $LAB/pillar")?;
     lab.says("! salt minion-1 pillar.ls", 0, &["the templates have not ended after 2 s"]).map(drop)
 }
 
-/// Restarts a master with more lines in its configuration.
+/// Appends `lines` to a master's configuration file and restarts that master.
 async fn configure(lab: &mut Lab, master: usize, lines: &str) -> Result<()> {
     let config = lab.world.cluster.fleet.masters[master].config();
     lab.write(&config.to_string_lossy(), &(fs::read_to_string(&config)? + lines))?;
@@ -224,20 +249,23 @@ async fn configure(lab: &mut Lab, master: usize, lines: &str) -> Result<()> {
     start(lab, master).await
 }
 
+/// Starts a stopped master and waits until it serves requests.
 async fn start(lab: &mut Lab, master: usize) -> Result<()> {
     lab.world.start_master(master)?;
     lab.world.cluster.wait_for_serving(master, SETTLE).await?;
     Ok(())
 }
 
-/// Larger than a session message, and another one each time that it is rendered.
+/// A pillar file whose result is larger than one session message and differs on every rendering. It
+/// also uses the secrets `a` and `b`.
 const LARGE: &str = "both: {{ secret('a') }} {{ secret('b') }}
 large:
 {% for number in range(30) %}
   - {{ salt['random.get_str'](10, 'abcdef') * 5000 }}
 {% endfor %}";
 
-/// Waits in its middle; the template of its last state is rendered after that.
+/// An SLS file whose first state waits until the file `go` exists. The template of the second state
+/// is rendered only after that.
 const RUN: &str = "touch $LAB/waits; until test -e $LAB/go; do sleep .1; done: cmd.run
 $LAB/out: {file.managed: [source: 'salt://out.jinja', template: jinja]}";
 
@@ -245,6 +273,8 @@ $LAB/out: {file.managed: [source: 'salt://out.jinja', template: jinja]}";
 async fn secrets_outlive_rotation_removal_recovery_and_restore_and_a_run_keeps_its_pillar()
 -> Result<()> {
     let mut lab = Lab::up(Wish { masters: 3, minions: 1, ..Wish::default() }).await?;
+
+    // Set one secret before a key rotation and one after it.
     lab.run(
         "echo value-of-a | saltern secret set a --minion '*' && \
          saltern cluster rotate-secrets --yes",
@@ -257,25 +287,30 @@ async fn secrets_outlive_rotation_removal_recovery_and_restore_and_a_run_keeps_i
         "salt",
         &[("run.sls", RUN), ("out.jinja", "{{ pillar.both }} {{ pillar.large | join | length }}")],
     )?;
+
+    // Change secret `b` in the middle of a run, then restart the minion and its master. The resumed
+    // run must still use the old value.
     lab.start("minion-1 state.apply run")?;
     lab.until("test -e $LAB/waits && echo value-of-b | saltern secret set b")?;
-    let its_master = lab.world.master_of(0, "minion-1").await?;
+    let minion_master = lab.world.master_of(0, "minion-1").await?;
     lab.world.cluster.fleet.minions[0].process.take().context("it runs")?.kill();
-    configure(&mut lab, its_master, "pillar_merge_lists: true\n").await?;
+    configure(&mut lab, minion_master, "pillar_merge_lists: true\n").await?;
     lab.world.cluster.fleet.start_minion(0)?;
     lab.until("touch $LAB/go; grep -x 'value-of-a former-of-b 1500000' $LAB/out")?;
     lab.until("saltern doctor --no-local | grep 'its settings differ'")?;
 
-    let arrive = "rm $LAB/out; salt minion-1 state.apply run queue=True && \
+    // New runs get the new value, also after a master is removed.
+    let check_secrets_arrive = "rm $LAB/out; salt minion-1 state.apply run queue=True && \
                   grep -x 'value-of-a value-of-b 1500000' $LAB/out";
     lab.says(
         "saltern cluster remove master-3 --yes",
         0,
         &["it could read these secrets; give them new values afterwards: a, b"],
     )?;
-    lab.run(arrive)?;
+    lab.run(check_secrets_arrive)?;
     lab.run("saltern snapshot save $LAB/archive")?;
 
+    // The secrets survive recovery from a lost quorum.
     let cluster = lab
         .world
         .cluster
@@ -287,28 +322,30 @@ async fn secrets_outlive_rotation_removal_recovery_and_restore_and_a_run_keeps_i
     (0..3).try_for_each(|master| lab.world.kill_master(master))?;
     let cluster = cluster.to_string();
     let root_key = lab.world.cluster.fleet.root_key();
-    let words =
+    let arguments =
         [["recover", "apply", "--confirm", &cluster], root_key.each_ref().map(String::as_str)]
             .concat();
-    let recovered = master_command(&lab.world, 0, &words)?;
+    let recovered = master_command(&lab.world, 0, &arguments)?;
     ensure!(recovered.status.success(), "{}", said(&recovered));
 
     start(&mut lab, 0).await?;
-    lab.run(arrive)?;
+    lab.run(check_secrets_arrive)?;
 
+    // They also survive a restore from the backup.
     let archive = lab.world.dir.path().join("archive");
     let data = lab.world.cluster.fleet.masters[0].data();
     lab.world.kill_master(0)?;
     fs::remove_dir_all(&data)?;
     restore(&lab.world, 0, &archive)?;
     start(&mut lab, 0).await?;
-    lab.run(arrive)?;
+    lab.run(check_secrets_arrive)?;
     lab.says(
         "saltern secret delete b --yes; ! salt minion-1 state.apply run",
         0,
         &["all.sls:1: no secret 'b'"],
     )?;
 
+    // A practice restore has no root key, so it cannot decrypt the secrets.
     lab.world.kill_master(0)?;
     fs::remove_dir_all(&data)?;
     let stolen =
@@ -333,6 +370,8 @@ touch $LAB/started{{ salt['mine.get']('*', 'word') | join }}: cmd.run";
     lab.push("salt", &[("peers.sls", sls)])?;
     let jid = lab.start("minion-1 state.apply peers")?;
     lab.until("test -e $LAB/waits")?;
+
+    // Kill the master while the template waits, so that its `mine.get` gets no reply.
     lab.world.kill_master(0)?;
     lab.until(&format!(
         "touch $LAB/go; ls {}/outbox | grep {jid}",

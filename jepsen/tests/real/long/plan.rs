@@ -1,9 +1,11 @@
-//! A plan keeps its pillar and its revision for as long as they are usable, and holds for
-//! requisites, directories and edits.
+//! A plan is applied with the pillar and the file revision that it was made with, for as long as
+//! those are usable. The tests cover requisites, managed directories and edits of files.
 
 use crate::support::shell::Shell;
 use saltern_jepsen::real::World;
 
+/// A shell script that creates a state tree, a pillar tree and a secret, and pushes the trees to
+/// the environments `base` and `dev`.
 const TREES: &str = r#"
 mkdir -p salt/site pillar host; echo one > salt/site/index
 echo "base: {'*': [app]}" | tee salt/top.sls > pillar/top.sls
@@ -28,47 +30,62 @@ saltern files push pillar --pillar --env dev
 async fn a_plan_keeps_its_pillar_and_its_revision() -> anyhow::Result<()> {
     let world = World::up(1, 1).await?;
     let shell = Shell::of(&world)?;
-    let says = |line: &str, code, parts: &[&str]| {
+    let expect_output = |line: &str, code, parts: &[&str]| {
         shell.says(&format!("set -e; cd $LAB; {line}"), code, parts)
     };
-    let run = |line: &str| says(line, 0, &[]);
+    let run = |line: &str| expect_output(line, 0, &[]);
+
+    // Makes a plan and returns the command that applies it, which is printed last.
     let plan = |parts: &[&str]| {
-        let printed = says("saltern plan '*' 2>&1", 0, parts)?;
+        let printed = expect_output("saltern plan '*' 2>&1", 0, parts)?;
         assert!(!printed.contains("-password"), "{printed}");
         anyhow::Ok(printed.rsplit(": ").next().unwrap_or_default().to_owned())
     };
 
-    let push_often = |environment| {
+    // Only the last 20 revisions of an environment stay usable.
+    let push_21_revisions = |environment| {
         run(&format!(
             "for n in $(seq 21); do echo $n > salt/n; saltern files push salt --env {environment}; \
              done"
         ))
     };
 
+    // The plan uses the old port although pillar has changed since, and is unaffected by changes to
+    // `dev`. A minion that cannot record the plan changes nothing.
     run(TREES)?;
     let apply = plan(&[])?;
     run("sed -i s/80/81/ pillar/app.sls; saltern files push pillar --pillar")?;
-    push_often("dev")?;
+    push_21_revisions("dev")?;
     run("saltern files remove --pillar --env dev --yes; mkdir minion-1/data/states.applied.new")?;
-    says(&apply, 1, &["this minion cannot record the plan"])?;
+    expect_output(&apply, 1, &["this minion cannot record the plan"])?;
     run("test ! -e host/log; rmdir minion-1/data/states.applied.new")?;
     run(&apply)?;
     assert_eq!(run("cat host/{port,notes,log} | xargs")?, "80 one a80 b80 drain watch listen");
 
+    // States whose host or secret changed after planning are refused; the others are applied.
     run("rm host/log; echo two > host/site/index; \
          echo second-password | saltern secret set db --minion minion-1")?;
     let apply = plan(&["intended: file.managed", "drift: file.recurse", "+(secret)"])?;
     run("touch host/site/upload; echo third-password | saltern secret set db --minion minion-1")?;
-    says(&apply, 1, &["refused: file.recurse", "asks for something else than in the plan"])?;
+    expect_output(
+        &apply,
+        1,
+        &["refused: file.recurse", "asks for something else than in the plan"],
+    )?;
     assert_eq!(
         run("cat host/{port,notes,log,password,site/upload} | xargs")?,
         "81 one a80 b80 a81 b81 drain watch first-password"
     );
 
+    // A plan cannot be applied once its revision is no longer usable.
     let apply = plan(&[])?;
-    push_often("base")?;
-    says(&apply, 1, &["of files/base is no longer usable: start again from the current one"])
-        .map(drop)
+    push_21_revisions("base")?;
+    expect_output(
+        &apply,
+        1,
+        &["of files/base is no longer usable: start again from the current one"],
+    )
+    .map(drop)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -78,7 +95,9 @@ async fn a_minion_has_one_small_job_of_startup_states_at_a_time() -> anyhow::Res
     shell.run(r#"cd $LAB; mkdir salt; echo "echo began >> $LAB/log; while test -d $LAB; do sleep 1; done: cmd.run" > salt/slow.sls"#)?;
     shell.run("saltern files push $LAB/salt")?;
 
-    for (names, file, says) in [
+    // Restart the minion three times: with an oversized list of startup states, with a state that
+    // never finishes, and again while that job is still open.
+    for (names, file, expected) in [
         (
             "x".repeat(5000),
             "minion-1/log",
@@ -92,7 +111,7 @@ async fn a_minion_has_one_small_job_of_startup_states_at_a_time() -> anyhow::Res
         minion.environment.insert("SALTERN_MINION_STARTUP_STATES".into(), "sls".into());
         minion.environment.insert("SALTERN_MINION_SLS_LIST".into(), names);
         world.cluster.fleet.start_minion(0)?;
-        shell.until(&format!("grep '{says}' $LAB/{file}"))?;
+        shell.until(&format!("grep '{expected}' $LAB/{file}"))?;
     }
 
     assert_eq!(shell.run("saltern job list -o ndjson | grep -c startup_states")?, "1");

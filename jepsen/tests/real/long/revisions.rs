@@ -1,5 +1,5 @@
-//! Revisions of files while every master is replaced, a link breaks under a large pack, and the
-//! only copy rots.
+//! File revisions under severe faults: every master is replaced, a link breaks during the transfer
+//! of a large git pack, or the only copy of a revision is corrupted.
 
 use crate::files::revisions::steps::{
     block, damage, everywhere, figure, has, noise, packs, push, repositories, says, try_push,
@@ -12,7 +12,7 @@ use saltern_jepsen::real::{SETTLE, Wish, World, eventually, said};
 use saltern_wire::api::ClusterStatus;
 use std::fs;
 
-/// Bytes of a pack that takes many parts.
+/// The size in bytes of a git pack that is transferred in many parts.
 const LARGE_BYTES: usize = 12 << 20;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -20,24 +20,30 @@ async fn every_master_is_replaced_and_none_votes_without_the_revisions() -> anyh
     let mut world = World::up(3, 0).await?;
     let mut revisions = vec![push(&world, 0, "of the first masters")?];
     for old in 0..3 {
-        let asked = (old + 1) % 3;
+        let other = (old + 1) % 3;
         let name = format!("master-{}", old + 1);
+
+        // Remove the master and wipe its disk, then push a revision without it.
         eventually(async || {
-            let removed = world.saltern(&[asked], &["cluster", "remove", &name, "--yes"])?;
+            let removed = world.saltern(&[other], &["cluster", "remove", &name, "--yes"])?;
             ensure!(removed.status.success(), "{}", said(&removed));
             Ok(())
         })
         .await?;
         world.kill_master(old)?;
         fs::remove_dir_all(world.cluster.fleet.masters[old].data())?;
-        revisions.push(push(&world, asked, &format!("without {name}"))?);
-        let token = String::from_utf8(world.saltern(&[asked], &["cluster", "join-token"])?.stdout)?;
+        revisions.push(push(&world, other, &format!("without {name}"))?);
+
+        // Join it as a new master. A regular file in place of its repositories keeps it from
+        // fetching revisions.
+        let token = String::from_utf8(world.saltern(&[other], &["cluster", "join-token"])?.stdout)?;
         world.cluster.fleet.join(old, token.trim())?;
         fs::write(repositories(&world, old), "")?;
         world.start_master(old)?;
 
-        // The leader calls a learner active only after it has decided against giving it a vote.
-        says(&world, asked, "cluster status -o table", "learner, lags in files").await?;
+        // The leader marks a learner as active only after deciding not to promote it, so this
+        // status proves that the promotion was withheld.
+        says(&world, other, "cluster status -o table", "learner, lags in files").await?;
         unblock(&world, old)?;
         world.cluster.wait_for_voters(3).await?;
         ensure!(
@@ -46,6 +52,7 @@ async fn every_master_is_replaced_and_none_votes_without_the_revisions() -> anyh
         );
     }
 
+    // All masters now have new ids.
     let status =
         world.cluster.client(0).get::<ClusterStatus>("/v1/cluster/status", "").await?.value;
     ensure!(status.members.iter().all(|member| member.id.0 > 3), "{status:?}");
@@ -59,11 +66,14 @@ async fn a_pack_goes_on_where_its_link_broke() -> anyhow::Result<()> {
     let fetched = async || figure(&world, 1, "fetched_bytes_total").await;
     let size = fetched().await?;
     let sender = world.cluster.fleet.masters[0].process.as_ref().context("it runs")?;
+
+    // Delete the second master's repositories, so that it has to fetch the pack again.
     block(&world, 1)?;
     unblock(&world, 1)?;
 
-    // The sender runs in short slices, so that it cannot finish between two looks.
-    let begun = async {
+    // Let the sender run only in short slices, so that the transfer cannot finish between two
+    // polls. The sender stays frozen once the first bytes have arrived.
+    let fetch_started = async {
         while sender.freeze_whole(SETTLE).await && fetched().await? == size {
             sender.thaw();
             tokio::time::sleep(std::time::Duration::from_millis(5)).await;
@@ -71,10 +81,11 @@ async fn a_pack_goes_on_where_its_link_broke() -> anyhow::Result<()> {
         anyhow::Ok(())
     };
 
-    tokio::time::timeout(SETTLE, begun)
+    tokio::time::timeout(SETTLE, fetch_started)
         .await
         .context("the loss of the repository went unnoticed")??;
 
+    // Wait until the fetch fails, then let it resume. Almost no byte may be sent twice.
     eventually(async || {
         let log = fs::read_to_string(world.cluster.fleet.masters[1].dir.join("log"))?;
         ensure!(log.contains("fetching from master-1 failed: it does not answer"), "{log}");
@@ -83,8 +94,8 @@ async fn a_pack_goes_on_where_its_link_broke() -> anyhow::Result<()> {
     .await?;
     sender.thaw();
     everywhere(&world, &revision).await?;
-    let again = fetched().await? - size;
-    ensure!(again.abs_diff(size) < 4096, "{again} bytes came for a pack of {size}");
+    let refetched = fetched().await? - size;
+    ensure!(refetched.abs_diff(size) < 4096, "{refetched} bytes came for a pack of {size}");
     Ok(())
 }
 
@@ -100,6 +111,8 @@ async fn the_only_copy_is_not_thrown_away_and_a_push_mends_its_loss() -> anyhow:
     let shell = Shell::of(&world)?;
     let in_backups =
         |line: &str| shell.until(&format!("cd {} && {line}", backups.path().display()));
+
+    // Corrupt the only copy of a revision, after a scheduled backup has included it.
     let revision = push(&world, 0, "the only copy")?;
     in_backups("grep -l files.pack *.archive")?;
     world.kill_master(0)?;
@@ -117,12 +130,13 @@ async fn the_only_copy_is_not_thrown_away_and_a_push_mends_its_loss() -> anyhow:
     .await?;
     says(&world, 0, "cluster status", "written without the files of an environment").await?;
 
-    // Backups without the files make room for each other, but the last one with them stays.
+    // Backups without the files replace each other, but the last backup with the files is retained.
     let lacking = in_backups("ls *-lacks-1.archive | grep -m1 .")?;
     in_backups(&format!("saltern config set file_recv_bytes_max $RANDOM && test ! -e {lacking}"))?;
     in_backups("grep -l files.pack *.archive")?;
     ensure!(!packs(&world, 0)?.is_empty(), "the master threw it away");
 
+    // Now lose the repositories altogether.
     fs::remove_dir_all(repositories(&world, 0))?;
     says(&world, 0, "doctor", "no master that answers has").await?;
 
@@ -131,9 +145,12 @@ async fn the_only_copy_is_not_thrown_away_and_a_push_mends_its_loss() -> anyhow:
         .err()
         .context("a backup without its files passes for a whole one")?;
     ensure!(partial.to_string().contains("Saved without the files"), "{partial}");
+
+    // Pushing the same content again brings back the same commit.
     ensure!(push(&world, 0, &revision.text)?.commit == revision.commit);
     says(&world, 0, "doctor", "has every revision").await?;
 
+    // Restoring the partial backup tells the operator to push again.
     world.kill_master(0)?;
     fs::remove_dir_all(world.cluster.fleet.masters[0].data())?;
     let restored = restore(&world, 0, &archive)?;
@@ -146,6 +163,8 @@ async fn a_master_with_the_last_copy_stays_until_the_files_are_pushed_again() ->
 {
     let mut world = World::up(3, 0).await?;
     everywhere(&world, &push(&world, 0, "on all")?).await?;
+
+    // Leave the only copy of the revision on master-1, which is then killed.
     block(&world, 1)?;
     block(&world, 2)?;
     world.kill_master(0)?;
@@ -155,6 +174,8 @@ async fn a_master_with_the_last_copy_stays_until_the_files_are_pushed_again() ->
     says(&world, 1, remove, "may have the last copy of the current revision of files/base").await?;
     ensure!(figure(&world, 1, "revisions_missing").await? == 1);
 
+    // A new push replaces the current revision. The lost earlier one raises no alarm, but removing
+    // master-1 still warns about it.
     push(&world, 1, "other files")?;
     says(&world, 1, "doctor", "has every revision").await?;
 

@@ -1,4 +1,4 @@
-//! Runs and transfers under failing masters, at full size.
+//! State runs and file transfers while masters fail, at full size.
 
 use crate::states::runs::Lab;
 use crate::states::runs::failover::{

@@ -1,4 +1,5 @@
-//! Pushes at the limits, and a master under its systemd unit.
+//! Pushes of files at the size limits, and file sources on a master that runs under its systemd
+//! unit.
 
 use crate::files::sources::{HERE, Site};
 use anyhow::ensure;
@@ -20,6 +21,8 @@ mod machine {
     fn under_the_shipped_unit_directories_ssh_and_pushes_work_or_name_their_remedy()
     -> anyhow::Result<()> {
         let Binaries { master, minion, cli, .. } = Binaries::find()?;
+
+        // Prepare a throwaway machine: `-p` installs a package, and `-m` mounts a path.
         let mut machine = Command::new(format!("{REPOSITORY}/jepsen/salt/machine"));
         machine.args(["-pgit", "-pacl", "-popenssh-server", "-x."]);
         machine.args([
@@ -36,7 +39,8 @@ mod machine {
             &format!("-m{}:/opt/saltern-minion", minion.display()),
         ]);
 
-        // A RocksDB that was not compiled in lies in a home directory, which the unit hides.
+        // A dynamically linked RocksDB is in a home directory, which the unit hides, so mount it
+        // elsewhere.
         let linked = String::from_utf8(Command::new("ldd").arg(&master).output()?.stdout)?;
         let rocksdb = linked.split_whitespace().find_map(|word| word.split_once("/librocksdb"));
         machine.args(rocksdb.map(|(dir, _)| format!("-m{dir}:/opt/libraries")));

@@ -1,5 +1,8 @@
-//! A backup taken under load is the truth at one point of the log, a cluster made of it is that and
-//! nothing else, and minions that have met it obey no master of the former one.
+//! Tests of backup and restore.
+//!
+//! A backup taken under load holds the replicated state at exactly one log index, and a cluster
+//! restored from it has that state and nothing else. Minions that have connected to the restored
+//! cluster no longer obey the masters of the former one.
 
 use crate::support::backup_steps;
 
@@ -17,28 +20,34 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
-/// What of the truth people look at: keys, jobs with their returns, mine values.
+/// The parts of the replicated state that operators read, for comparison before and after a
+/// restore.
 #[derive(Debug, PartialEq)]
 struct Seen {
+    /// The minion id, state and fingerprint of each key.
     keys: Vec<(String, String, String)>,
+    /// The function and the returns of each job.
     jobs: BTreeMap<JobId, Value>,
+    /// The minion id, function and value of each mine entry.
     mine: Vec<(String, String, Value)>,
 }
 
 impl Seen {
-    /// As master `asked` shows it.
-    async fn at(world: &World, asked: usize) -> anyhow::Result<Self> {
-        let mut client = world.cluster.client(asked);
+    /// Reads all keys, all jobs and the mine values named `fact` from the master with index
+    /// `master`.
+    async fn at(world: &World, master: usize) -> anyhow::Result<Self> {
+        let mut client = world.cluster.client(master);
         let keys = client.get::<Vec<KeyView>>("/v1/keys", "").await?.value;
-        let mut seen = Self { keys: Vec::new(), jobs: BTreeMap::new(), mine: Vec::new() };
+        let mut visible = Self { keys: Vec::new(), jobs: BTreeMap::new(), mine: Vec::new() };
         for key in keys {
-            seen.keys.push((
+            visible.keys.push((
                 key.minion.to_string(),
                 format!("{:?}", key.state),
                 key.fingerprint.to_string(),
             ));
         }
 
+        // Page through all jobs.
         let mut before = None;
         loop {
             let page = before.map_or_else(
@@ -48,7 +57,7 @@ impl Seen {
             let page = client.get::<JobPage>("/v1/jobs", &page).await?.value;
             for summary in &page.jobs {
                 let view: JobView = jobs::look_up(&mut client, summary.jid).await?;
-                seen.jobs.insert(summary.jid, returns_of(&view));
+                visible.jobs.insert(summary.jid, returns_of(&view));
             }
 
             before = page.jobs.last().map(|summary| summary.jid);
@@ -62,21 +71,24 @@ impl Seen {
             .await?
             .value
         {
-            seen.mine.push((entry.minion.to_string(), entry.function, entry.value));
+            visible.mine.push((entry.minion.to_string(), entry.function, entry.value));
         }
 
-        Ok(seen)
+        Ok(visible)
     }
 }
 
-/// Who returned what. The master that carried it is another cluster's after a restore: its name is
-/// not compared.
+/// Returns a job's function and each minion's return as JSON. The name of the master that received
+/// a return is left out, because that master belongs to another cluster after a restore.
 fn returns_of(view: &JobView) -> Value {
-    let one = |returned: &saltern_wire::api::ReturnView| {
+    let to_json = |returned: &saltern_wire::api::ReturnView| {
         serde_json::json!([returned.value, returned.retcode, returned.success, returned.state])
     };
-    let all: BTreeMap<String, Value> =
-        view.returns.iter().map(|(minion, returned)| (minion.to_string(), one(returned))).collect();
+    let all: BTreeMap<String, Value> = view
+        .returns
+        .iter()
+        .map(|(minion, returned)| (minion.to_string(), to_json(returned)))
+        .collect();
     serde_json::json!({ "function": view.summary.function, "returns": all })
 }
 
@@ -86,6 +98,7 @@ async fn a_backup_taken_under_load_is_restored_on_fresh_directories_and_minions_
     let mut world = World::of(Wish { masters: 3, minions: 2, ..Wish::default() }).await?;
     let mut client = world.cluster.client(0);
 
+    // Put a value into the mine, so that the backup has one.
     let send = {
         let mut send = jobs::job(
             saltern_wire::target::TargetKind::Glob,
@@ -101,7 +114,7 @@ async fn a_backup_taken_under_load_is_restored_on_fresh_directories_and_minions_
 
     jobs::run(&mut client, &send, SETTLE).await?;
 
-    // A job that its minion has not heard of: it must not run after the restore.
+    // Leave a job open that its minion has not received. It must not run after the restore.
     world.cluster.fleet.minions[1].process.take().context("it runs")?.kill();
     let mark = world.dir.path().join("mark");
     let open = jobs::submit(
@@ -110,7 +123,7 @@ async fn a_backup_taken_under_load_is_restored_on_fresh_directories_and_minions_
     )
     .await?;
 
-    // The backup is taken while settings are written and jobs run, through all masters.
+    // Take the backup while settings and jobs are being written through all masters.
     let writer = Writer::start(&world, &[0, 1, 2]);
     writer.wait_for(20).await?;
     let archive = world.dir.path().join("backup.archive");
@@ -124,7 +137,7 @@ async fn a_backup_taken_under_load_is_restored_on_fresh_directories_and_minions_
     ensure!(acknowledged.jobs.iter().any(|write| write.upto <= revision), "and was there before");
     let before = Seen::at(&world, 0).await?;
 
-    // Another life: three fresh directories, the first one restored, the others joined.
+    // Build a new cluster on empty data directories: restore the first master and join the others.
     for number in 0..3 {
         world.kill_master(number)?;
         let data = world.cluster.fleet.masters[number].data();
@@ -146,7 +159,7 @@ async fn a_backup_taken_under_load_is_restored_on_fresh_directories_and_minions_
         check_restored(&world, number, &acknowledged, revision, &before, open.jid).await?;
     }
 
-    // Minions come back by themselves, and the open job does not run.
+    // The minions reconnect by themselves, and the open job does not run.
     world.cluster.fleet.start_minion(1)?;
     for number in 0..3 {
         world.cluster.wait_for_connected(number, 2).await?;
@@ -162,16 +175,22 @@ async fn a_backup_taken_under_load_is_restored_on_fresh_directories_and_minions_
     Ok(())
 }
 
-/// Everything that was acknowledged up to `revision` is there, and nothing that came later.
+/// Checks that the restored master with index `master` has every write that was acknowledged up to
+/// log index `revision`, and no later write.
+///
+/// `before` is the state of the former cluster after the load ended. `open` is a job that was open
+/// in the backup and must now be cancelled.
 async fn check_restored(
     world: &World,
-    asked: usize,
+    master: usize,
     acknowledged: &Acknowledged,
     revision: u64,
     before: &Seen,
     open: JobId,
 ) -> anyhow::Result<()> {
-    let mut client = world.cluster.client(asked);
+    let mut client = world.cluster.client(master);
+
+    // The load wrote increasing values, so the restored value shows which writes are included.
     let settings = client.get::<Value>("/v1/config", "").await?.value;
     let value = settings["job_ttl_ms"].as_u64().context("a number")?;
     for write in &acknowledged.settings {
@@ -185,24 +204,25 @@ async fn check_restored(
         );
     }
 
-    let after = Seen::at(world, asked).await?;
+    // Keys and mine are unchanged, and exactly the jobs from before the backup exist.
+    let after = Seen::at(world, master).await?;
     ensure!(after.keys == before.keys && after.mine == before.mine, "{after:?} is not {before:?}");
     for write in &acknowledged.jobs {
-        let held = after.jobs.contains_key(&write.what);
-        ensure!(held || write.upto > revision, "{write:?} is lost at {revision}");
-        ensure!(!held || write.after < revision, "{write:?} came after {revision}");
+        let restored = after.jobs.contains_key(&write.what);
+        ensure!(restored || write.upto > revision, "{write:?} is lost at {revision}");
+        ensure!(!restored || write.after < revision, "{write:?} came after {revision}");
     }
 
-    for (jid, held) in &after.jobs {
-        let known =
+    for (jid, restored) in &after.jobs {
+        let original =
             before.jobs.get(jid).with_context(|| format!("the job {jid} was never there"))?;
 
-        // A return that was recorded behind the backup is not in it: what is there is what was
-        // there.
-        for (minion, returned) in held["returns"].as_object().context("a map")? {
+        // Returns recorded after the backup are missing, but every restored return must match the
+        // original.
+        for (minion, returned) in restored["returns"].as_object().context("a map")? {
             ensure!(
-                known["returns"][minion] == *returned,
-                "{jid}: {minion} returned {returned}, once {known}"
+                original["returns"][minion] == *returned,
+                "{jid}: {minion} returned {returned}, once {original}"
             );
         }
     }
@@ -216,7 +236,7 @@ async fn check_restored(
     Ok(())
 }
 
-/// Nothing was written where a restore was refused.
+/// Checks that a refused restore did not create the data directory.
 fn untouched(data: &Path) -> anyhow::Result<()> {
     ensure!(!data.exists(), "{} exists", data.display());
     Ok(())
@@ -236,7 +256,7 @@ async fn a_wrong_or_cut_file_is_refused_before_anything_is_touched() -> anyhow::
     let again = world.saltern(&[0], &["snapshot", "save", &archive.display().to_string()])?;
     ensure!(again.status.code() == Some(64), "an archive is not overwritten: {}", said(&again));
 
-    // Scheduled ones: the newest two stay, their age is shown.
+    // Of the scheduled backups the newest two are retained, and the status shows their age.
     let writer = Writer::settings_only(&world, &[0]);
 
     let rotated = |status: &ClusterStatus| {
@@ -255,8 +275,8 @@ async fn a_wrong_or_cut_file_is_refused_before_anything_is_touched() -> anyhow::
         backups.join(status.backup.and_then(|backup| backup.newest).context("it has a name")?);
     let verified = world.saltern(&[0], &["snapshot", "verify", &newest.display().to_string()]);
 
-    // The schedule goes on: the file may be gone by now, and then it was whole when it was given
-    // its name.
+    // The schedule may have deleted the file by now. If the file still exists it must be intact,
+    // because a backup gets its final name only when it is complete.
     let verified = verified?;
     ensure!(verified.status.success() || !newest.exists(), "{}", said(&verified));
 
@@ -264,37 +284,41 @@ async fn a_wrong_or_cut_file_is_refused_before_anything_is_touched() -> anyhow::
     let data = world.cluster.fleet.masters[0].data();
     std::fs::rename(&data, data.with_file_name("former"))?;
 
-    let whole = std::fs::read(&archive)?;
-    let bent = dir.path().join("bent");
+    let intact = std::fs::read(&archive)?;
+    let damaged_file = dir.path().join("bent");
 
-    let mut wrong: Vec<(String, Vec<u8>)> = vec![("another file".into(), b"hello".repeat(99))];
+    // Both `verify` and `restore` must refuse every kind of damaged archive.
+    let mut damaged_archives: Vec<(String, Vec<u8>)> =
+        vec![("another file".into(), b"hello".repeat(99))];
     for thousandths in [1, 999] {
-        let at = (whole.len() * thousandths / 1000).min(whole.len() - 1);
-        let mut flipped = whole.clone();
+        let at = (intact.len() * thousandths / 1000).min(intact.len() - 1);
+        let mut flipped = intact.clone();
         flipped[at] ^= 4;
-        wrong.push((format!("a bit of byte {at}"), flipped));
-        wrong.push((format!("cut at byte {at}"), whole[..at].to_vec()));
+        damaged_archives.push((format!("a bit of byte {at}"), flipped));
+        damaged_archives.push((format!("cut at byte {at}"), intact[..at].to_vec()));
     }
 
-    wrong.push(("something behind it".into(), [whole.as_slice(), b"x"].concat()));
-    for (what, bytes) in wrong {
-        std::fs::write(&bent, bytes)?;
-        let verified = world.saltern(&[0], &["snapshot", "verify", &bent.display().to_string()])?;
+    damaged_archives.push(("something behind it".into(), [intact.as_slice(), b"x"].concat()));
+    for (what, bytes) in damaged_archives {
+        std::fs::write(&damaged_file, bytes)?;
+        let verified =
+            world.saltern(&[0], &["snapshot", "verify", &damaged_file.display().to_string()])?;
         ensure!(verified.status.code() == Some(65), "{what}: {}", said(&verified));
-        let output = backup_steps::try_restore(&world, 0, &bent, None, None)?;
+        let output = backup_steps::try_restore(&world, 0, &damaged_file, None, None)?;
         ensure!(output.status.code() == Some(65), "{what}: {}", said(&output));
         ensure!(said(&output).contains("nothing was written"), "{what}: {}", said(&output));
         untouched(&data)?;
     }
 
-    // A root key that does not open.
+    // A root key that cannot be decrypted is refused, too.
     let text = std::fs::read_to_string(&world.cluster.fleet.root_key()[1])?;
-    std::fs::write(&bent, text.replace("\"salt\":\"", "\"salt\":\"00"))?;
-    let output = backup_steps::try_restore(&world, 0, &archive, Some(&bent), None)?;
+    std::fs::write(&damaged_file, text.replace("\"salt\":\"", "\"salt\":\"00"))?;
+    let output = backup_steps::try_restore(&world, 0, &archive, Some(&damaged_file), None)?;
     ensure!(output.status.code() == Some(77), "{}", said(&output));
     untouched(&data)?;
 
-    // What an interrupted restore left does not stand in the way; what is another master's does.
+    // A restore refuses a directory that is not empty, unless the marker file `restoring` shows
+    // that an interrupted restore left the files there.
     std::fs::create_dir_all(data.join("state").join("state-1"))?;
     std::fs::write(data.join("state").join("CURRENT"), "torn")?;
     let output = backup_steps::try_restore(&world, 0, &archive, None, None)?;
@@ -305,6 +329,7 @@ async fn a_wrong_or_cut_file_is_refused_before_anything_is_touched() -> anyhow::
     );
     std::fs::write(data.join("restoring"), "interrupted")?;
 
+    // A restore that crashes at any of these points leaves no usable data directory.
     for spec in [
         "log.sync.before=abort@1",
         "log.sync.after=abort@2",
@@ -316,6 +341,7 @@ async fn a_wrong_or_cut_file_is_refused_before_anything_is_touched() -> anyhow::
         ensure!(!data.join("master.json").exists(), "{spec}: it counts as a master's directory");
     }
 
+    // A complete restore then succeeds, and cannot be repeated over its own result.
     restore(&world, 0, &archive)?;
     let again = backup_steps::try_restore(&world, 0, &archive, None, None)?;
     ensure!(again.status.code() == Some(78), "over a master's directory: {}", said(&again));

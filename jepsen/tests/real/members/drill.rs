@@ -1,5 +1,8 @@
-//! Drills against real masters: every shipped one in a short form, two against masters with a
-//! planted bug, which must not pass, and two whose coordinator ends in the middle.
+//! Drills (scripted fault exercises) against real masters.
+//!
+//! Every shipped drill runs in a shortened form. Two drills run against masters with a planted bug
+//! and must fail. Two more lose their coordinator, the `saltern drill run` process, halfway
+//! through.
 
 use anyhow::{Context, ensure};
 use rustix::process::{Pid, Signal, kill_process};
@@ -24,18 +27,20 @@ use std::process::{Command, Output, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Longest fault of a short form, in milliseconds.
+/// The maximum duration of a fault in a shortened drill, in milliseconds.
 const FAULT_MS: u64 = 2_500;
 
-/// Objectives of a short form: the machine is busy, and how long things take is not what is tested.
+/// The limit for all timing objectives of a shortened drill, in milliseconds. It is generous,
+/// because the machine is busy and these tests do not measure speed.
 const GAP_MS: u64 = 120_000;
 
-/// How long anything may take that a test waits for.
+/// The timeout for each wait in these tests.
 const PATIENCE: Duration = Duration::from_secs(90);
 
-/// Every shipped scenario, and what its short form leaves out. Faults, targets, order, probes and
-/// checks are those that are shipped; all are well for 1 s before and after instead of 5 s, and
-/// times are not held against the objectives.
+/// The name of every shipped scenario, with a note on what its shortened form leaves out.
+///
+/// Faults, targets, order, probes and checks are as shipped. The cluster must be healthy for 1 s
+/// instead of 5 s before and after the faults, and the timing objectives are relaxed.
 const SHORT: [(&str, &str); 17] = [
     ("leader-crash", "down for 2.5 s instead of 20 s"),
     ("leader-freeze", "stands still for 2.5 s instead of 30 s: an election takes less"),
@@ -56,7 +61,7 @@ const SHORT: [(&str, &str); 17] = [
     ("drain", "drained for 2.5 s instead of 45 s"),
 ];
 
-/// A shipped scenario with short faults and patient objectives.
+/// Returns the shipped scenario `name` with shortened faults and relaxed objectives.
 fn short(name: &str) -> anyhow::Result<Scenario> {
     let (_, text) = SHIPPED
         .iter()
@@ -73,63 +78,69 @@ fn short(name: &str) -> anyhow::Result<Scenario> {
     Ok(scenario)
 }
 
+/// Relaxes the scenario's timing objectives and abort conditions, so that it passes on a busy
+/// machine.
 fn patient(scenario: &mut Scenario) {
     scenario.objectives.write_gap_ms = GAP_MS;
     scenario.objectives.minion_gap_p99_ms = scenario.objectives.minion_gap_p99_ms.map(|_| GAP_MS);
     scenario.objectives.revoked_ms = scenario.objectives.revoked_ms.map(|_| GAP_MS);
     scenario.abort.error_s = 60;
-    // The file system of the tests has what it has.
+    // The test machine's disk may be nearly full, which must not abort the drill.
     scenario.abort.free_space_percent_min = 0;
     scenario.recovery_s = 120;
 }
 
-/// A cluster on which drills are allowed, and its id.
+/// Sets `drills_allowed`, waits until all three masters have the setting, and returns the cluster's
+/// id.
 async fn allowed(world: &mut World) -> anyhow::Result<String> {
     let mut client = world.cluster.client(0);
     client.put::<_, Value>("/v1/config/drills_allowed", &serde_json::json!(true)).await?;
     for number in 0..3 {
-        let told = |settings: &Value| settings["drills_allowed"] == true;
-        world.cluster.wait(number, "the setting to be known", "/v1/config", told).await?;
+        let is_allowed = |settings: &Value| settings["drills_allowed"] == true;
+        world.cluster.wait(number, "the setting to be known", "/v1/config", is_allowed).await?;
     }
 
     let status = world.cluster.client(0).get::<ClusterStatus>("/v1/cluster/status", "").await?;
     Ok(status.value.cluster.to_string())
 }
 
-/// `saltern drill run` with a scenario in a file.
+/// Writes the scenario to a file and builds the `saltern drill run` command for it. `cluster` is
+/// the cluster id to pass to `--confirm`.
 fn command(
     world: &World,
     scenario: &Scenario,
     cluster: &str,
-    more: &[&str],
+    extra_arguments: &[&str],
 ) -> anyhow::Result<Command> {
     let file = world.dir.path().join(format!("{}.yaml", scenario.id));
 
-    // What is JSON is YAML.
+    // JSON is valid YAML.
     std::fs::write(&file, serde_json::to_string_pretty(scenario)?)?;
     let file = file.display().to_string();
     let reports = world.dir.path().join("reports").display().to_string();
     let mut command = Command::new(&world.cluster.fleet.binaries().cli);
     command
         .args(["drill", "run", &file, "--confirm", cluster, "--reports", &reports, "-o", "json"])
-        .args(more);
+        .args(extra_arguments);
     command.env("SALTERN_SERVER", world.cluster.fleet.server_list()).env("NO_COLOR", "1");
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     Ok(command)
 }
 
-/// Runs it to its end.
+/// Runs a drill to completion. Returns the command's output and its JSON report, which is `Null` if
+/// the command printed none.
 fn drill(
     world: &World,
     scenario: &Scenario,
     cluster: &str,
-    more: &[&str],
+    extra_arguments: &[&str],
 ) -> anyhow::Result<(Output, Value)> {
-    let output = command(world, scenario, cluster, more)?.output()?;
+    let output = command(world, scenario, cluster, extra_arguments)?.output()?;
     let report = serde_json::from_slice(&output.stdout).unwrap_or(Value::Null);
     Ok((output, report))
 }
 
+/// Asserts that a drill passed, and that its canaries (probe writes and probe jobs) did some work.
 #[track_caller]
 fn passed((output, report): &(Output, Value)) {
     assert_eq!(output.status.code(), Some(0), "{}", said(output));
@@ -155,17 +166,18 @@ async fn shipped_drills_pass_on_a_sound_cluster_leave_nothing_behind_and_are_on_
         SHIPPED.iter().map(|(name, _)| *name).collect::<Vec<_>>()
     );
 
+    // Run each drill, with extra checks of the report for some of them.
     for (name, leaves_out) in SHORT {
         world.cluster.wait_for_voters(3).await?;
-        let ran = drill(&world, &short(name)?, &cluster, &["--sacrifice", "minion-4"])?;
-        let report = &ran.1;
-        let findings = &ran.1["findings"];
+        let outcome = drill(&world, &short(name)?, &cluster, &["--sacrifice", "minion-4"])?;
+        let report = &outcome.1;
+        let findings = &outcome.1["findings"];
         println!(
             "{name}: {}, {} ms; left out: {leaves_out}",
             findings["verdict"], report["took_ms"]
         );
-        assert_eq!(ran.0.status.code(), Some(0), "{name}: {}", said(&ran.0));
-        passed(&ran);
+        assert_eq!(outcome.0.status.code(), Some(0), "{name}: {}", said(&outcome.0));
+        passed(&outcome);
 
         match name {
             "leader-crash" => the_leader_crashed(&world, report)?,
@@ -181,6 +193,7 @@ async fn shipped_drills_pass_on_a_sound_cluster_leave_nothing_behind_and_are_on_
         }
     }
 
+    // No fault, lease or pending undo is left on any master.
     for number in 0..3 {
         let view = world.cluster.client(number).get::<DrillView>("/v1/drill", "").await?.value;
         assert!(
@@ -189,14 +202,14 @@ async fn shipped_drills_pass_on_a_sound_cluster_leave_nothing_behind_and_are_on_
         );
     }
 
-    // The minion that was given up is one of them again.
+    // The minion that the drills were allowed to sacrifice is connected again.
     world.cluster.wait_for_connected(0, 4).await?;
     reports_are_kept(&world).await?;
     the_audit_log_names_each_drill_once(&world).await
 }
 
-/// Neither where drills are not allowed, nor on another cluster than was meant. Allows them, and
-/// gives the cluster's id.
+/// Checks that a drill is refused while drills are not allowed, and when it is confirmed with the
+/// wrong cluster id. Leaves drills allowed and returns the cluster's id.
 async fn nothing_begins_that_may_not(world: &mut World) -> anyhow::Result<String> {
     let status =
         world.cluster.client(0).get::<ClusterStatus>("/v1/cluster/status", "").await?.value;
@@ -204,8 +217,8 @@ async fn nothing_begins_that_may_not(world: &mut World) -> anyhow::Result<String
     let crash = short("leader-crash")?;
     let (refused, _) = drill(world, &crash, &cluster, &[])?;
     assert_eq!(refused.status.code(), Some(2), "{}", said(&refused));
-    for words in ["drills_allowed true", "the drill is not begun: see above"] {
-        assert!(String::from_utf8_lossy(&refused.stderr).contains(words), "{}", said(&refused));
+    for expected in ["drills_allowed true", "the drill is not begun: see above"] {
+        assert!(String::from_utf8_lossy(&refused.stderr).contains(expected), "{}", said(&refused));
     }
 
     allowed(world).await?;
@@ -214,9 +227,11 @@ async fn nothing_begins_that_may_not(world: &mut World) -> anyhow::Result<String
     Ok(cluster)
 }
 
+/// Checks that the `leader-crash` drill took its target master down, and that the report has an
+/// election time and a forecast.
 fn the_leader_crashed(world: &World, report: &Value) -> anyhow::Result<()> {
-    let struck = &report["plan"]["steps"][0]["masters"][0];
-    let master = world.cluster.fleet.masters.iter().find(|master| *struck == master.name.as_str());
+    let target = &report["plan"]["steps"][0]["masters"][0];
+    let master = world.cluster.fleet.masters.iter().find(|master| *target == master.name.as_str());
     let master = master.with_context(|| format!("{report:#}"))?;
     assert!(report["findings"]["recovery"]["elect_ms"].is_u64(), "another one led: {report:#}");
     assert!(report["forecast"]["write_gap_ms"].is_array(), "it was foretold: {report:#}");
@@ -226,6 +241,7 @@ fn the_leader_crashed(world: &World, report: &Value) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Checks that the masters store a report of each drill, and that the CLI wrote all report files.
 async fn reports_are_kept(world: &World) -> anyhow::Result<()> {
     let shown = world.cluster.client(1).get::<Value>("/v1/drills", "").await?.value;
     assert_eq!(
@@ -246,17 +262,18 @@ async fn reports_are_kept(world: &World) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Who ran what and how it went, and none of the thousands of canary writes.
+/// Checks that the audit log records the start and the verdict of each drill once, and none of the
+/// thousands of probe writes that drills make.
 async fn the_audit_log_names_each_drill_once(world: &World) -> anyhow::Result<()> {
-    let page = |action: &str| format!("limit=1000&action={action}");
+    let query = |action: &str| format!("limit=1000&action={action}");
     let mut client = world.cluster.client(0);
-    for (action, words) in
+    for (action, expected) in
         [("drill.begin", "The leader crashes ("), ("drill.end", "-leader-crash-")]
     {
-        let entries = client.get::<AuditPage>("/v1/audit", &page(action)).await?.value.entries;
+        let entries = client.get::<AuditPage>("/v1/audit", &query(action)).await?.value.entries;
         assert_eq!(entries.len(), SHORT.len(), "{action}: {entries:#?}");
         assert_eq!(
-            entries.iter().filter(|entry| entry.target.contains(words)).count(),
+            entries.iter().filter(|entry| entry.target.contains(expected)).count(),
             1,
             "{entries:#?}"
         );
@@ -266,15 +283,16 @@ async fn the_audit_log_names_each_drill_once(world: &World) -> anyhow::Result<()
         );
     }
 
-    let mut set = client.get::<AuditPage>("/v1/audit", &page("config.set")).await?.value.entries;
+    let mut config_changes =
+        client.get::<AuditPage>("/v1/audit", &query("config.set")).await?.value.entries;
 
-    // On a busy machine the leader may choose another timing.
-    set.retain(|entry| !entry.target.starts_with("timing"));
-    assert_eq!(set.len(), 1, "drills were allowed once: {set:#?}");
+    // Ignore changes of the Raft timing, which the leader may make on a busy machine.
+    config_changes.retain(|entry| !entry.target.starts_with("timing"));
+    assert_eq!(config_changes.len(), 1, "drills were allowed once: {config_changes:#?}");
     Ok(())
 }
 
-/// A cluster whose masters have a planted bug.
+/// Starts three masters that have the planted bug `bug` switched on, and `minions` minions.
 async fn planted(bug: &str, minions: usize) -> anyhow::Result<World> {
     let dir = tempfile::Builder::new().prefix("saltern-test-").tempdir()?;
     let mut environment = faults::environment();
@@ -284,8 +302,8 @@ async fn planted(bug: &str, minions: usize) -> anyhow::Result<World> {
     Ok(World { cluster, dir })
 }
 
-/// Has the master lead that `minion-1` works through. Three minions may well have left out the one
-/// that led.
+/// Transfers leadership to the master that `minion-1` is attached to, and returns that master's
+/// index. With only three minions, the current leader may well have none attached.
 async fn lead_where_a_minion_is(world: &World) -> anyhow::Result<usize> {
     let number = world.master_of(0, "minion-1").await?;
     if world.leader(0).await? != number {
@@ -301,7 +319,7 @@ async fn lead_where_a_minion_is(world: &World) -> anyhow::Result<usize> {
     Ok(number)
 }
 
-/// Whether this master runs with the bug.
+/// Returns whether the log of the master with index `number` shows that the planted bug is on.
 fn has(world: &World, number: usize, bug: &str) -> anyhow::Result<bool> {
     let log = std::fs::read_to_string(world.cluster.fleet.masters[number].dir.join("log"))?;
     Ok(log.contains(&format!("planted on purpose: {bug}")))
@@ -309,14 +327,16 @@ fn has(world: &World, number: usize, bug: &str) -> anyhow::Result<bool> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_drill_fails_on_masters_that_drop_returns() -> anyhow::Result<()> {
-    let dropping = "return-acked-before-commit";
-    let mut world = planted(dropping, 3).await?;
+    let bug = "return-acked-before-commit";
+    let mut world = planted(bug, 3).await?;
     let cluster = allowed(&mut world).await?;
 
-    // Returns arrive at a master that is cut off, and are called committed there; then it crashes.
+    // With this bug, a master that is cut off acknowledges returns that it cannot commit. Crashing
+    // that master then loses them.
     let leader = lead_where_a_minion_is(&world).await?;
-    ensure!(has(&world, leader, dropping)?, "the bug is there");
+    ensure!(has(&world, leader, bug)?, "the bug is there");
 
+    // Combine two scenarios: isolate the leader, and crash it while it is isolated.
     let mut lossy = short("minority-isolated")?;
     lossy.id = "returns-dropped".into();
     lossy.probes.mark_every_ms = 50;
@@ -325,6 +345,7 @@ async fn a_drill_fails_on_masters_that_drop_returns() -> anyhow::Result<()> {
     lossy.actions[0].for_ms = Some(1_500);
     lossy.actions[1].at_ms = Some(1_200);
     lossy.actions[1].for_ms = Some(500);
+
     let (output, report) = drill(&world, &lossy, &cluster, &[])?;
     assert_eq!(output.status.code(), Some(1), "{}", said(&output));
     assert_eq!(report["findings"]["verdict"], "missed", "{report:#}");
@@ -341,10 +362,10 @@ async fn a_drill_fails_on_masters_that_drop_returns() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_drill_fails_on_masters_that_serve_a_rejected_key() -> anyhow::Result<()> {
-    let serving = "rejected-key-served";
-    let mut world = planted(serving, 2).await?;
+    let bug = "rejected-key-served";
+    let mut world = planted(bug, 2).await?;
     let cluster = allowed(&mut world).await?;
-    ensure!(has(&world, 0, serving)?, "the bug is there");
+    ensure!(has(&world, 0, bug)?, "the bug is there");
 
     let mut compromised = short("key-compromised")?;
     compromised.objectives.revoked_ms = Some(1_000);
@@ -353,15 +374,17 @@ async fn a_drill_fails_on_masters_that_serve_a_rejected_key() -> anyhow::Result<
     assert_eq!(report["findings"]["verdict"], "missed", "{report:#}");
     assert!(report["findings"]["revoked_ms"].as_u64() > Some(1_000), "{report:#}");
 
-    let held = report["findings"]["objectives"].as_array().into_iter().flatten();
-    let missed: Vec<&Value> =
-        held.filter(|held| held["met"] == false).map(|held| &held["name"]).collect();
+    let objectives = report["findings"]["objectives"].as_array().into_iter().flatten();
+    let missed: Vec<&Value> = objectives
+        .filter(|objective| objective["met"] == false)
+        .map(|objective| &objective["name"])
+        .collect();
     assert_eq!(missed, ["a revoked key is served"], "and nothing else: {report:#}");
     Ok(())
 }
 
-/// A drill that rejects the key of `minion-2` for longer than the test waits, once it has done so.
-/// Gives the key.
+/// Starts a drill that rejects the key of `minion-2` for ten minutes, and waits until the key is
+/// rejected. Returns the running `saltern drill run` process and the key.
 async fn rejecting(
     world: &World,
     cluster: &str,
@@ -373,9 +396,9 @@ async fn rejecting(
     Ok((child, key_becomes(world, KeyState::Rejected).await?))
 }
 
-/// Waits until the key of `minion-2` stands so.
+/// Waits until the key of `minion-2` is in `state`, and returns the key.
 async fn key_becomes(world: &World, state: KeyState) -> anyhow::Result<KeyView> {
-    let look = async {
+    let poll = async {
         loop {
             let keys = world.cluster.client(0).get::<Vec<KeyView>>("/v1/keys", "").await?.value;
             if let Some(key) =
@@ -387,7 +410,7 @@ async fn key_becomes(world: &World, state: KeyState) -> anyhow::Result<KeyView> 
         }
     };
 
-    tokio::time::timeout(PATIENCE, look)
+    tokio::time::timeout(PATIENCE, poll)
         .await
         .with_context(|| format!("the key does not become {state:?}"))?
 }
@@ -397,7 +420,8 @@ async fn however_the_coordinator_ends_everything_is_undone() -> anyhow::Result<(
     let mut world = World::up(3, 2).await?;
     let cluster = allowed(&mut world).await?;
 
-    // The terminal goes away, and with it the reader of stderr.
+    // Simulate a closed terminal: stderr loses its reader and the coordinator gets SIGHUP. The
+    // coordinator must undo the fault itself.
     let (mut child, key) = rejecting(&world, &cluster).await?;
     drop(child.stderr.take());
     let id = i32::try_from(child.id().context("it runs")?)?;
@@ -411,8 +435,8 @@ async fn however_the_coordinator_ends_everything_is_undone() -> anyhow::Result<(
     assert_eq!(report["aborted"], "the operator broke it off", "{report:#}");
     key_becomes(&world, KeyState::Accepted).await?;
 
-    // An undo that was done already, perhaps by an answer that got lost, is done. One that cannot
-    // be is not.
+    // Repeating an undo succeeds, because the reply to the first attempt may have been lost. An
+    // undo that is impossible fails.
     let servers =
         world.cluster.fleet.masters.iter().map(|master| Server::Unix(master.socket())).collect();
     let clients = Clients::discover(servers, None, Arc::new(SystemEntropy)).await?.clients;
@@ -424,23 +448,26 @@ async fn however_the_coordinator_ends_everything_is_undone() -> anyhow::Result<(
         "there is no such master"
     );
 
-    // It dies without a word. Beside the key, a master is drained.
+    // Now kill the coordinator with SIGKILL, so that the masters have to undo the faults.
     let (mut child, _) = rejecting(&world, &cluster).await?;
     let mut client = world.cluster.client(0);
     let view = client.get::<DrillView>("/v1/drill", "").await?.value;
     assert_eq!(view.pending_undos, [accept.clone()], "masters know what to undo");
 
     child.kill().await?;
+
+    // In the coordinator's place, renew its lease for two seconds and register a second undo.
     let drill = view.lease.context("it has a lease")?.drill;
     let undos = vec![accept, Undo::Undrain { master: "master-3".into() }];
     let undo_list = UndoList { version: 100, undos };
     let notes = notes_file(&drill, "minion-1");
-    let word =
+    let last_renewal =
         DrillRequest::Renew { drill, title: "its last word".into(), lease_ms: 2_000, undo_list };
     for number in 0..3 {
-        world.cluster.client(number).post::<_, DrillView>("/v1/drill", &word).await?;
+        world.cluster.client(number).post::<_, DrillView>("/v1/drill", &last_renewal).await?;
     }
 
+    // Drain master-3. When the lease expires, both the rejection and the drain are undone.
     let change = MemberChange::Drain;
     let master = "master-3".to_owned();
     let request = MemberRequest { change, master, master_list: None, dry_run: false };
@@ -457,7 +484,7 @@ async fn however_the_coordinator_ends_everything_is_undone() -> anyhow::Result<(
         .await?;
     world.cluster.wait_for_connected(0, 2).await?;
 
-    // The canary was not asked for its notes.
+    // The killed coordinator never collected the notes file of the canary minion, so remove it.
     std::fs::remove_file(&notes).with_context(|| notes)?;
     Ok(())
 }
@@ -466,9 +493,9 @@ async fn however_the_coordinator_ends_everything_is_undone() -> anyhow::Result<(
 fn the_units_of_a_game_day_are_what_systemd_takes() -> anyhow::Result<()> {
     let cli = saltern_lab::fleet::binaries::Binaries::find()?.cli;
     let dir = tempfile::tempdir()?;
-    let write = dir.path().display().to_string();
+    let units_dir = dir.path().display().to_string();
 
-    let words = [
+    let arguments = [
         "drill",
         "schedule",
         "leader-crash",
@@ -479,22 +506,25 @@ fn the_units_of_a_game_day_are_what_systemd_takes() -> anyhow::Result<()> {
     ];
 
     let program = cli.display().to_string();
-    let written =
-        Command::new(&cli).args(words).args(["--write", &write, "--program", &program]).output()?;
+    let written = Command::new(&cli)
+        .args(arguments)
+        .args(["--write", &units_dir, "--program", &program])
+        .output()?;
     ensure!(written.status.success(), "{}", said(&written));
     for unit in ["saltern-drill-leader-crash.service", "saltern-drill-leader-crash.timer"] {
-        ensure!(Path::new(&write).join(unit).exists(), "{unit}: {}", said(&written));
+        ensure!(Path::new(&units_dir).join(unit).exists(), "{unit}: {}", said(&written));
     }
 
+    // Have systemd verify the units, if it is installed.
     let verify = Command::new("systemd-analyze")
         .arg("verify")
-        .arg(format!("{write}/saltern-drill-leader-crash.timer"))
+        .arg(format!("{units_dir}/saltern-drill-leader-crash.timer"))
         .output();
 
     match verify {
         Ok(verified) => {
-            let words = String::from_utf8_lossy(&verified.stderr);
-            ensure!(!words.contains("saltern-drill-leader-crash"), "{words}");
+            let complaints = String::from_utf8_lossy(&verified.stderr);
+            ensure!(!complaints.contains("saltern-drill-leader-crash"), "{complaints}");
         }
         Err(error) => {
             println!("systemd-analyze is not here, the units are only looked for: {error}")

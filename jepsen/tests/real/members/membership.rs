@@ -1,10 +1,10 @@
-//! A cluster whose members come and go while it works: from one voter to three and five, and back
-//! to three and one.
+//! Membership changes in a working cluster: from one voter to three and five, and back to three and
+//! one.
 //!
-//! Writes go on all the while, and every one that was acknowledged is there at the end. On the way
-//! a master is removed while it runs and one while it is dead, one comes back with an empty disk
-//! under its old id, two operators change the masters at once, and masters are drained and stopped
-//! in the middle of a job that runs.
+//! Writes continue throughout, and every acknowledged write must exist at the end. Along the way,
+//! one master is removed while it runs and one while it is dead, one restarts with an empty disk
+//! under its old id, and two operators change the membership at once. A second test drains and
+//! stops masters while a job is running.
 
 use anyhow::{Context, ensure};
 use saltern_client::{Client, ClientError};
@@ -21,27 +21,28 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-/// Masters that there are at most.
+/// The largest size that the test cluster reaches, in masters.
 const MASTERS: usize = 5;
 
-/// Minions that carry the writes' jobs.
+/// The number of minions that run the jobs of the background load.
 const MINIONS: usize = 2;
 
-/// How long a removed master may take to end by itself, and a drained one to stop.
+/// The time that a removed or drained master may take to exit.
 const END: Duration = Duration::from_secs(30);
 
-/// Pause between two writes of the load: many an election is crossed, and a busy machine keeps up.
+/// The pause between two writes of the background load. It is short enough for writes to coincide
+/// with many elections, and long enough for a busy machine to keep up.
 const WRITE_EVERY: Duration = Duration::from_millis(40);
 
-/// A world that grows and shrinks.
+/// A test cluster whose masters join and leave.
 struct Fixture {
     world: World,
-    /// Masters that run and are members, by their place in the fleet.
+    /// The indexes of the masters that are running members of the cluster.
     members: Vec<usize>,
 }
 
 impl Fixture {
-    /// One master that leads, and the directories of four more.
+    /// Starts a cluster of one master, and prepares the directories of four more.
     async fn begin() -> anyhow::Result<Self> {
         let dir = tempfile::Builder::new().prefix("saltern-test-").tempdir()?;
         let plan = Plan {
@@ -62,7 +63,7 @@ impl Fixture {
         Ok(fixture)
     }
 
-    /// Starts the minions and accepts them through the first master, which is the only one.
+    /// Starts the minions and accepts their keys at the first master, which is the only one so far.
     async fn add_minions(&mut self) -> anyhow::Result<()> {
         let cluster = &mut self.world.cluster;
         for number in 0..MINIONS {
@@ -80,19 +81,19 @@ impl Fixture {
         Ok(())
     }
 
-    /// What the minions logged, for messages.
+    /// Returns the logs of all minions, for use in error messages.
     fn told_by_minions(&self) -> String {
         let processes =
             self.world.cluster.fleet.minions.iter().filter_map(|minion| minion.process.as_ref());
         processes.map(|process| process.said()).collect::<Vec<_>>().join("\n---\n")
     }
 
-    /// A client of every member.
+    /// Returns an API client that may use any current member.
     fn client(&self) -> Client {
         self.world.cluster.client_of(&self.members)
     }
 
-    /// Lets these masters join, and waits until all members vote.
+    /// Joins and starts the masters with the given indexes, and waits until all members are voters.
     async fn join(&mut self, numbers: &[usize]) -> anyhow::Result<()> {
         let token = self.world.cluster.join_token(u32::try_from(numbers.len())?).await?;
         for number in numbers {
@@ -103,7 +104,7 @@ impl Fixture {
         self.voters(self.members.len()).await
     }
 
-    /// Waits until `count` masters vote and answer, as every member sees it.
+    /// Waits until every member reports a quorum and exactly `count` reachable voters.
     async fn voters(&mut self, count: usize) -> anyhow::Result<()> {
         let votes = move |status: &ClusterStatus| {
             let voters = status
@@ -120,11 +121,12 @@ impl Fixture {
         Ok(())
     }
 
-    /// Runs `saltern cluster …` at the members and expects it to succeed.
+    /// Runs `saltern cluster <arguments>` against the current members and returns its standard
+    /// output. Fails unless the command exits with 0.
     fn cluster(&self, arguments: &[&str]) -> anyhow::Result<String> {
-        let words: Vec<&str> = ["cluster"].iter().chain(arguments).copied().collect();
-        let output = self.world.saltern(&self.members, &words)?;
-        ensure!(output.status.code() == Some(0), "saltern {words:?}: {}", said(&output));
+        let command_line: Vec<&str> = ["cluster"].iter().chain(arguments).copied().collect();
+        let output = self.world.saltern(&self.members, &command_line)?;
+        ensure!(output.status.code() == Some(0), "saltern {command_line:?}: {}", said(&output));
         Ok(String::from_utf8_lossy(&output.stdout).into_owned())
     }
 
@@ -136,7 +138,8 @@ impl Fixture {
         self.world.leader(self.members[0]).await
     }
 
-    /// The process of a master that is to have ended by itself.
+    /// Waits for the master with index `number` to exit by itself, and returns its exit status and
+    /// output.
     async fn ends(&mut self, number: usize) -> anyhow::Result<Ending> {
         let process =
             self.world.cluster.fleet.masters[number].process.as_mut().context("it was started")?;
@@ -148,7 +151,8 @@ impl Fixture {
         Ok(ending)
     }
 
-    /// Removes a member that runs: it ends by itself and says why; it cannot be started again.
+    /// Removes a running member from the cluster. Checks that the master exits by itself with an
+    /// explanation, and does so again when it is restarted.
     async fn remove_running(&mut self, number: usize) -> anyhow::Result<()> {
         let name = self.name(number);
         self.members.retain(|member| *member != number);
@@ -160,30 +164,32 @@ impl Fixture {
         require_removed(&again)?;
 
         // Repeating the removal succeeds and changes nothing.
-        let said = self.cluster(&["remove", &name, "--yes"])?;
-        ensure!(said.contains("nothing to do"), "{said}");
+        let output = self.cluster(&["remove", &name, "--yes"])?;
+        ensure!(output.contains("nothing to do"), "{output}");
         self.voters(self.members.len()).await
     }
 }
 
+/// Checks that a master exited with 77, reporting that it was removed and how to join again.
 fn require_removed(ending: &Ending) -> anyhow::Result<()> {
-    let words = ending.said.join("\n");
-    ensure!(ending.status.code() == Some(77), "it ended with {:?}: {words}", ending.status);
+    let output = ending.said.join("\n");
+    ensure!(ending.status.code() == Some(77), "it ended with {:?}: {output}", ending.status);
     ensure!(
-        words.contains("was removed from its cluster") && words.contains("saltern-master join"),
-        "{words}"
+        output.contains("was removed from its cluster") && output.contains("saltern-master join"),
+        "{output}"
     );
     Ok(())
 }
 
-/// Writes until it is told to stop. Each acknowledged job is remembered.
+/// A background task that submits jobs until it is stopped, and collects the ids of the
+/// acknowledged ones.
 struct Load {
     stop: Arc<AtomicBool>,
     task: tokio::task::JoinHandle<Vec<JobId>>,
 }
 
 impl Load {
-    /// Writes through whichever of the masters answers, those that come later included.
+    /// Starts submitting jobs through any master that responds, including masters that join later.
     fn start(world: &World) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
         let mut client = world.cluster.client_of(&[0, 1, 2, 3, 4]);
@@ -191,8 +197,8 @@ impl Load {
         let task = tokio::spawn(async move {
             let mut acknowledged = Vec::new();
             while !stopped.load(Ordering::Relaxed) {
-                // One whose outcome is unknown, or that was refused, is not counted on; nor is it
-                // missed.
+                // A job that was refused, or whose outcome is unknown, may or may not exist later,
+                // so it is not checked.
                 if let Ok(submitted) =
                     jobs::submit(&mut client, &jobs::for_all("test.ping", &[])).await
                 {
@@ -206,6 +212,7 @@ impl Load {
         Self { stop, task }
     }
 
+    /// Stops the load and returns the ids of all acknowledged jobs.
     async fn end(self) -> anyhow::Result<Vec<JobId>> {
         self.stop.store(true, Ordering::Relaxed);
         Ok(self.task.await?)
@@ -231,6 +238,7 @@ async fn members_come_and_go_under_load_and_every_acknowledged_write_stays() -> 
     let leader = fixture.leader().await?;
     fixture.remove_running(leader).await.context("the leader is removed: from two to one")?;
 
+    // Every acknowledged job exists on the last master, with all its returns.
     let acknowledged = load.end().await?;
     ensure!(acknowledged.len() > 20, "the load wrote {} times only", acknowledged.len());
 
@@ -243,7 +251,7 @@ async fn members_come_and_go_under_load_and_every_acknowledged_write_stays() -> 
         ensure!(view.returns.len() == MINIONS, "{jid}: {view:?}\n{}", fixture.told_by_minions());
     }
 
-    // The only one left refuses to be lost.
+    // The last master cannot be removed.
     let name = fixture.name(last);
     let refused =
         fixture.world.saltern(&fixture.members, &["cluster", "remove", &name, "--yes"])?;
@@ -253,11 +261,12 @@ async fn members_come_and_go_under_load_and_every_acknowledged_write_stays() -> 
         said(&refused)
     );
 
-    let held = |view: &SecretsView| view.epoch == view.wanted && view.missing.is_empty();
+    // Each removal must have rotated the state secret.
+    let is_current = |view: &SecretsView| view.epoch == view.wanted && view.missing.is_empty();
     let secrets = fixture
         .world
         .cluster
-        .wait(last, "the newest state secret", "/v1/cluster/secrets", held)
+        .wait(last, "the newest state secret", "/v1/cluster/secrets", is_current)
         .await?;
     ensure!(secrets.epoch >= 4, "four masters were removed: {secrets:?}");
 
@@ -269,7 +278,8 @@ async fn members_come_and_go_under_load_and_every_acknowledged_write_stays() -> 
     Ok(())
 }
 
-/// Both plan upon the same master list; one wins, the other hears it and has changed nothing.
+/// Checks that of two concurrent demotions, planned against the same master list, one succeeds and
+/// the other fails with a conflict and changes nothing.
 async fn two_operators_at_once(fixture: &mut Fixture) -> anyhow::Result<()> {
     let leader = fixture.leader().await?;
     let others: Vec<usize> =
@@ -282,8 +292,8 @@ async fn two_operators_at_once(fixture: &mut Fixture) -> anyhow::Result<()> {
         dry_run,
     };
 
-    // A master that has just begun to vote is entered as active: a change that neither of the two
-    // made.
+    // A new voter is marked as active shortly afterwards. Wait for that, or this change of the
+    // master list would conflict with both operators.
     let settled = |status: &ClusterStatus| {
         status.members.iter().all(|member| member.state == MasterState::Active)
     };
@@ -292,6 +302,8 @@ async fn two_operators_at_once(fixture: &mut Fixture) -> anyhow::Result<()> {
         .cluster
         .wait(leader, "three active masters", "/v1/cluster/status", settled)
         .await?;
+
+    // Plan the demotion of each follower with a dry run.
     let mut planned = Vec::new();
     for number in &others {
         let body = request(fixture, *number, None, true);
@@ -300,18 +312,20 @@ async fn two_operators_at_once(fixture: &mut Fixture) -> anyhow::Result<()> {
     }
 
     ensure!(planned[0] == planned[1], "both look at the same masters: {planned:?}");
-    let change = async |at: usize| {
-        let body = request(fixture, others[at], Some(planned[at]), false);
+
+    // Submit both plans at once.
+    let change = async |index: usize| {
+        let body = request(fixture, others[index], Some(planned[index]), false);
         fixture
             .world
             .cluster
-            .client(others[at])
+            .client(others[index])
             .post::<_, MemberAnswer>("/v1/cluster/members", &body)
             .await
     };
 
     let (first, second) = tokio::join!(change(0), change(1));
-    let lost = |outcome: &Result<_, ClientError>| match outcome {
+    let conflict_message = |outcome: &Result<_, ClientError>| match outcome {
         Err(ClientError::Refused { failure }) if failure.code == ApiErrorCode::Conflict => {
             Some(failure.message.clone())
         }
@@ -319,8 +333,8 @@ async fn two_operators_at_once(fixture: &mut Fixture) -> anyhow::Result<()> {
     };
 
     let (winner, message) = match (&first, &second) {
-        (Ok(_), lost_it) => (0, lost(lost_it)),
-        (lost_it, Ok(_)) => (1, lost(lost_it)),
+        (Ok(_), loser) => (0, conflict_message(loser)),
+        (loser, Ok(_)) => (1, conflict_message(loser)),
         (Err(first), Err(second)) => anyhow::bail!("neither won: {first}; {second}"),
     };
     let message = message.with_context(|| format!("both won: {first:?}, {second:?}"))?;
@@ -341,14 +355,15 @@ async fn two_operators_at_once(fixture: &mut Fixture) -> anyhow::Result<()> {
         "the loser's change was made: {status:?}"
     );
 
+    // Go back to three voters.
     let name = fixture.name(others[winner]);
     fixture.cluster(&["demote", &name, "--yes"]).context("repeating it is harmless")?;
     fixture.cluster(&["promote", &name, "--yes"])?;
     fixture.voters(3).await
 }
 
-/// Everything but the credentials is gone: it must neither vote nor bring its leader down, and
-/// comes back under a fresh id.
+/// Checks a master that restarts with nothing left but its credentials. It must exit without voting
+/// or disturbing the leader, and must be able to rejoin under a new id.
 async fn wiped_under_its_old_id(fixture: &mut Fixture, number: usize) -> anyhow::Result<()> {
     fixture.world.kill_master(number)?;
     let data = fixture.world.cluster.fleet.masters[number].data();
@@ -378,30 +393,33 @@ async fn wiped_under_its_old_id(fixture: &mut Fixture, number: usize) -> anyhow:
     fixture.voters(fixture.members.len()).await
 }
 
-/// It does not know that it was removed: no master lets it vote, publish or read, it hears why, and
-/// ends.
+/// Checks a master that was removed while it was down. On restart it must learn of its removal from
+/// the other masters and exit, without becoming a member or raising the Raft term.
 async fn removed_while_dead(fixture: &mut Fixture, number: usize) -> anyhow::Result<()> {
     fixture.world.kill_master(number)?;
     fixture.members.retain(|member| *member != number);
     let name = fixture.name(number);
     fixture.cluster(&["remove", &name, "--yes"])?;
     fixture.voters(fixture.members.len()).await?;
+
     let term = fixture.client().get::<ClusterStatus>("/v1/cluster/status", "").await?.value.term;
     fixture.world.start_master(number)?;
     let ending = fixture.ends(number).await?;
     require_removed(&ending)?;
+
     let status = fixture.client().get::<ClusterStatus>("/v1/cluster/status", "").await?.value;
     ensure!(status.members.iter().all(|member| member.name != name), "{status:?}");
     ensure!(status.term == term, "it moved the term from {term} to {}", status.term);
     Ok(())
 }
 
-/// A master that an operator demoted is not promoted again by itself, and serves.
+/// Checks that a master demoted by an operator keeps serving requests as a learner, and is not
+/// promoted again automatically.
 async fn demoted_stays_a_learner(fixture: &mut Fixture, number: usize) -> anyhow::Result<()> {
     let name = fixture.name(number);
     fixture.cluster(&["demote", &name, "--yes"])?;
 
-    // Four sweeps of the leader: it would have promoted it by then.
+    // Wait for four of the leader's periodic checks, which would have promoted the master by then.
     tokio::time::sleep(4 * saltern_consensus::period::IDLE).await;
     let status = fixture.world.cluster.wait_for_serving(number, SETTLE).await?;
     let member =
@@ -413,17 +431,17 @@ async fn demoted_stays_a_learner(fixture: &mut Fixture, number: usize) -> anyhow
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn masters_are_drained_and_stopped_and_no_running_job_notices() -> anyhow::Result<()> {
     let mut world = World::calm(3, 6).await?;
-    let asked = 0;
+    let queried_master = 0;
     let spread = serde_json::json!(1_000);
     world
         .cluster
-        .client(asked)
+        .client(queried_master)
         .put::<_, serde_json::Value>("/v1/config/drain_spread_ms", &spread)
         .await?;
     let mut burst = world.burst("drain", 4.0)?;
 
-    // One is drained as an operator does it, and stays.
-    let drained = world.master_of(asked, "minion-1").await?;
+    // Drain one master with the operator's command while a job runs. The master keeps running.
+    let drained = world.master_of(queried_master, "minion-1").await?;
     let survivors: Vec<usize> = (0..3).filter(|number| *number != drained).collect();
     let mut client = world.cluster.client_of(&survivors);
     burst.submit(&mut client).await?;
@@ -432,47 +450,48 @@ async fn masters_are_drained_and_stopped_and_no_running_job_notices() -> anyhow:
     let output = world.saltern(&survivors, &["cluster", "drain", &name, "--yes"])?;
     ensure!(output.status.code() == Some(0), "{}", said(&output));
 
+    // Its minions move to other masters, and it is not the leader.
     let elsewhere = |name: String| {
         move |list: &MinionList| {
-            let at_home = |view: &saltern_wire::api::MinionView| {
+            let is_moved = |view: &saltern_wire::api::MinionView| {
                 view.presence == Presence::Connected
                     && view.master.as_deref().is_some_and(|master| master != name)
             };
-            list.minions.len() == 6 && list.minions.iter().all(at_home)
+            list.minions.len() == 6 && list.minions.iter().all(is_moved)
         }
     };
 
     let what = format!("every minion to be connected elsewhere than {name}");
     world.cluster.wait(survivors[0], &what, "/v1/minions", elsewhere(name.clone())).await?;
 
-    let leads = eventually(async || {
-        Some(world.leader(survivors[0]).await?)
-            .filter(|leads| *leads != drained)
-            .context("a draining master leads")
+    let leader = eventually(async || {
+        let leader = world.leader(survivors[0]).await?;
+        ensure!(leader != drained, "a draining master leads");
+        Ok(leader)
     })
     .await?;
 
-    // Then the leader is asked to end, while the same job still runs.
+    // Undrain it, and stop the leader with SIGTERM while the same job is still running.
     let output = world.saltern(&survivors, &["cluster", "undrain", &name, "--yes"])?;
     ensure!(output.status.code() == Some(0), "{}", said(&output));
 
-    let process = world.cluster.fleet.masters[leads].process.as_mut().context("it runs")?;
+    let process = world.cluster.fleet.masters[leader].process.as_mut().context("it runs")?;
     process.terminate();
     let ending = process.wait(END).await.context("it does not end")?;
     ensure!(ending.status.code() == Some(0), "{:?}: {}", ending.status, ending.said.join("\n"));
 
-    world.cluster.fleet.masters[leads].process = None;
-    let survivors: Vec<usize> = (0..3).filter(|number| *number != leads).collect();
+    world.cluster.fleet.masters[leader].process = None;
+    let survivors: Vec<usize> = (0..3).filter(|number| *number != leader).collect();
     let mut client = world.cluster.client_of(&survivors);
     burst.submit(&mut client).await.context("writes go on")?;
     let tally = world.settle(&burst, &survivors).await?;
     assert_exact(&tally, 12, "a drain and a stop");
     ensure!(tally.interrupted == 0, "a job was interrupted: {tally:?}");
 
-    // `saltern-master drain` asks the one that runs here, and ends it.
-    world.start_master(leads)?;
+    // `saltern-master drain` drains the master on the local host and makes it exit.
+    world.start_master(leader)?;
     world.cluster.wait_for_voters(3).await?;
-    let config = world.cluster.fleet.masters[leads].config();
+    let config = world.cluster.fleet.masters[leader].config();
     let output = std::process::Command::new(&world.cluster.fleet.binaries().master)
         .arg("drain")
         .arg("-c")
@@ -481,12 +500,12 @@ async fn masters_are_drained_and_stopped_and_no_running_job_notices() -> anyhow:
     ensure!(output.status.code() == Some(0), "{}", said(&output));
 
     let ending =
-        world.cluster.fleet.masters[leads].process.as_mut().context("it ran")?.wait(END).await;
+        world.cluster.fleet.masters[leader].process.as_mut().context("it ran")?.wait(END).await;
     ensure!(ending.is_some_and(|ending| ending.status.code() == Some(0)), "it ends with 0");
     Ok(())
 }
 
-/// Waits until the newest job of the burst runs on so many minions.
+/// Waits until at least `minions` minions have started the newest job of the burst.
 async fn started(burst: &Burst, minions: usize) -> anyhow::Result<()> {
     let newest = burst.submitted.len() - 1;
     let all = async {

@@ -1,4 +1,4 @@
-//! What real processes tell Prometheus, systemd and their logs.
+//! The metrics, logs and systemd notifications of real master and minion processes.
 
 use anyhow::{Context, ensure};
 use saltern_jepsen::real::{Wish, World, eventually};
@@ -10,18 +10,19 @@ use std::path::Path;
 use std::time::Duration;
 use tokio::net::UnixDatagram;
 
-/// How long anything may take to be said.
+/// The timeout for each wait in these tests.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Longest text of a master's metrics, in bytes.
+/// The maximum size of a master's `/metrics` response, in bytes.
 const METRICS_BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// The labels there are. None is an id, a jid, a user or a path: each has few values, and they are
-/// known before.
+/// The allowed metric labels. Each has a small set of values that is known in advance, so none is
+/// an id, a jid, a user or a path.
 const LABELS: [&str; 10] =
     ["class", "peer", "reason", "queue", "lane", "database", "event", "version", "tree", "le"];
 
-/// Endings that are no unit of the conventions, or none that is written so.
+/// Suffixes that a metric's name must not have, because Prometheus conventions call for base units
+/// (seconds, bytes and ratios).
 const NO_UNITS: [&str; 9] =
     ["ms", "milliseconds", "us", "micros", "minutes", "hours", "kib", "mib", "percent"];
 
@@ -40,15 +41,18 @@ async fn metrics_logs_and_signs_of_life_are_what_they_are_said_to_be() -> anyhow
     systemd_hears(&mut world).await
 }
 
-/// The kinds of a master's metrics by the names under which they are asked for.
+/// Checks that a master's metrics follow the Prometheus naming conventions and match the list in
+/// `ops/deploy/prometheus/metrics.txt`. Also checks that `/readyz` passes.
 async fn metrics_are_named_by_the_conventions(world: &World, backups: &Path) -> anyhow::Result<()> {
-    // The first backup is made soon after the start.
-    let made = async {
+    // The backup metrics need a backup. The first one is made soon after the start.
+    let first_backup = async {
         while std::fs::read_dir(backups).map(Iterator::count).unwrap_or(0) == 0 {
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
     };
-    tokio::time::timeout(PATIENCE, made).await.context("no backup was made")?;
+    tokio::time::timeout(PATIENCE, first_backup).await.context("no backup was made")?;
+
+    // Collect each metric's type, under the name that a query would use.
     let text = metrics(world).await?;
     let mut found = BTreeMap::new();
     for line in text.lines().filter_map(|line| line.strip_prefix("# TYPE ")) {
@@ -71,6 +75,7 @@ async fn metrics_are_named_by_the_conventions(world: &World, backups: &Path) -> 
         );
     }
 
+    // Only the known labels may appear.
     for line in text.lines().filter(|line| !line.starts_with('#')) {
         let Some((_, labels)) = line.split_once('{') else { continue };
         let labels = labels.split_once('}').map_or(labels, |(labels, _)| labels);
@@ -81,13 +86,14 @@ async fn metrics_are_named_by_the_conventions(world: &World, backups: &Path) -> 
         }
     }
 
+    // The documented list has exactly the metrics that the master exposes.
     let listed = include_str!("../../../../ops/deploy/prometheus/metrics.txt");
     let listed: BTreeSet<&str> =
         listed.lines().filter(|line| !line.starts_with('#') && !line.is_empty()).collect();
     let found: Vec<String> = found.iter().map(|(name, kind)| format!("{kind} {name}")).collect();
-    let told: BTreeSet<&str> = found.iter().map(String::as_str).collect();
+    let exposed: BTreeSet<&str> = found.iter().map(String::as_str).collect();
     ensure!(
-        listed == told,
+        listed == exposed,
         "ops/deploy/prometheus/metrics.txt is not what a master shows, which is\n{}",
         found.join("\n")
     );
@@ -102,7 +108,8 @@ async fn metrics_are_named_by_the_conventions(world: &World, backups: &Path) -> 
     .await
 }
 
-/// Asks until everything has been measured once.
+/// Polls `/metrics` until the metrics that appear late (peer latency and backup age) are present,
+/// and returns the response.
 async fn metrics(world: &World) -> anyhow::Result<String> {
     let measured = async {
         loop {
@@ -117,6 +124,7 @@ async fn metrics(world: &World) -> anyhow::Result<String> {
     tokio::time::timeout(PATIENCE, measured).await.context("something was not measured")?
 }
 
+/// Returns the body of an HTTP GET of `path` from the first master.
 async fn read(world: &World, path: &str) -> anyhow::Result<String> {
     let reply = world.cluster.client(0).download(path).await?;
     let bytes = reply
@@ -126,8 +134,9 @@ async fn read(world: &World, path: &str) -> anyhow::Result<String> {
     Ok(String::from_utf8(bytes.to_vec())?)
 }
 
-/// Every line is an object that says when, how bad and what; of an election it says the term, of a
-/// job its jid.
+/// Checks that every log line of a master and a minion is a JSON object with a timestamp, a level
+/// and a message. The line about an election must have the term, and a line of the minion must have
+/// the job id `jid`.
 fn logs_are_objects(world: &World, jid: &str) -> anyhow::Result<()> {
     let fleet = &world.cluster.fleet;
     let read = |dir: &Path| -> anyhow::Result<Vec<Value>> {
@@ -148,11 +157,11 @@ fn logs_are_objects(world: &World, jid: &str) -> anyhow::Result<()> {
         );
     }
 
-    let leads = master
+    let election = master
         .iter()
         .find(|line| line["message"] == "this master leads")
         .context("no election was told")?;
-    ensure!(leads["term"].as_u64() >= Some(1), "{leads}");
+    ensure!(election["term"].as_u64() >= Some(1), "{election}");
     ensure!(
         minion.iter().any(|line| line["jid"] == jid),
         "the minion says nothing of job {jid}: {minion:?}"
@@ -160,8 +169,8 @@ fn logs_are_objects(world: &World, jid: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Both programs say that they are ready, how they are, again and again that they are alive, and
-/// that they end.
+/// Checks that both the master and the minion notify systemd of their readiness, their status and
+/// their shutdown, and send repeated watchdog pings.
 async fn systemd_hears(world: &mut World) -> anyhow::Result<()> {
     let dirs =
         [world.cluster.fleet.masters[0].dir.clone(), world.cluster.fleet.minions[0].dir.clone()];
@@ -170,6 +179,7 @@ async fn systemd_hears(world: &mut World) -> anyhow::Result<()> {
         sockets.push(UnixDatagram::bind(dir.join("notify"))?);
     }
 
+    // Restart both programs with a notification socket and a watchdog timeout of one second.
     let environment = |dir: &Path| {
         let socket = dir.join("notify").display().to_string();
         [("NOTIFY_SOCKET".to_owned(), socket), ("WATCHDOG_USEC".to_owned(), "1000000".to_owned())]
@@ -186,10 +196,14 @@ async fn systemd_hears(world: &mut World) -> anyhow::Result<()> {
 
     fleet.start_master(0)?;
     fleet.start_minion(0)?;
-    let starts = ["READY=1", "WATCHDOG=1", "WATCHDOG=1", "WATCHDOG=1"];
-    hear(&sockets[0], &starts, &["leads in term", "follows master"]).await.context("the master")?;
-    hear(&sockets[1], &starts, &["works through master-"]).await.context("the minion")?;
+    let startup_messages = ["READY=1", "WATCHDOG=1", "WATCHDOG=1", "WATCHDOG=1"];
+    hear(&sockets[0], &startup_messages, &["leads in term", "follows master"])
+        .await
+        .context("the master")?;
+    hear(&sockets[1], &startup_messages, &["works through master-"]).await.context("the minion")?;
     a_freeze_is_borne(world, &sockets[0]).await.context("a drill")?;
+
+    // Both announce their shutdown.
     let fleet = &world.cluster.fleet;
     for process in [&fleet.masters[0].process, &fleet.minions[0].process] {
         process.as_ref().context("it runs")?.terminate();
@@ -199,8 +213,8 @@ async fn systemd_hears(world: &mut World) -> anyhow::Result<()> {
     hear(&sockets[1], &["STOPPING=1"], &[]).await.context("the minion")
 }
 
-/// A master that a drill freezes asks for so much more patience first, and gives it back when it
-/// goes on.
+/// Checks that a master extends its systemd watchdog timeout by the length of a drill's freeze
+/// beforehand, and restores the timeout afterwards.
 async fn a_freeze_is_borne(world: &World, socket: &UnixDatagram) -> anyhow::Result<()> {
     let mut client = world.cluster.client(0);
     client.put::<_, Value>("/v1/config/drills_allowed", &serde_json::json!(true)).await?;
@@ -208,32 +222,35 @@ async fn a_freeze_is_borne(world: &World, socket: &UnixDatagram) -> anyhow::Resu
         DrillRequest::Begin { drill: "d".into(), title: "a freeze".into(), lease_ms: 20_000 };
     client.post::<_, DrillView>("/v1/drill", &begin).await?;
     let fault = Fault::Freeze { duration_ms: 1_500 };
-    let strike = DrillRequest::Inject { drill: "d".into(), fault, duration_ms: 1_500 };
-    client.post::<_, DrillView>("/v1/drill", &strike).await?;
+    let inject = DrillRequest::Inject { drill: "d".into(), fault, duration_ms: 1_500 };
+    client.post::<_, DrillView>("/v1/drill", &inject).await?;
     hear(socket, &["WATCHDOG_USEC=2500000", "WATCHDOG_USEC=1000000", "WATCHDOG=1"], &[]).await
 }
 
-/// Waits until all of `wanted` was said, in this order, and one of `statuses` beside it.
-async fn hear(socket: &UnixDatagram, wanted: &[&str], statuses: &[&str]) -> anyhow::Result<()> {
-    let mut said = Vec::new();
-    let mut left = wanted.iter().peekable();
-    let mut status = statuses.is_empty();
+/// Reads systemd notifications from `socket` until all `expected` lines have arrived in that order.
+/// Unless `statuses` is empty, also waits for a `STATUS=` line that contains one of them.
+async fn hear(socket: &UnixDatagram, expected: &[&str], statuses: &[&str]) -> anyhow::Result<()> {
+    let mut received = Vec::new();
+    let mut remaining = expected.iter().peekable();
+    let mut status_seen = statuses.is_empty();
     let listen = async {
         let mut bytes = [0; 4096];
-        while left.peek().is_some() || !status {
+        while remaining.peek().is_some() || !status_seen {
             let length = socket.recv(&mut bytes).await?;
             for line in String::from_utf8_lossy(&bytes[..length]).lines() {
-                left.next_if(|wanted| **wanted == line);
-                status |= line.starts_with("STATUS=")
-                    && statuses.iter().any(|words| line.contains(words));
-                said.push(line.to_owned());
+                remaining.next_if(|expected| **expected == line);
+                status_seen |=
+                    line.starts_with("STATUS=") && statuses.iter().any(|text| line.contains(text));
+                received.push(line.to_owned());
             }
         }
         anyhow::Ok(())
     };
 
     match tokio::time::timeout(PATIENCE, listen).await {
-        Ok(heard) => heard,
-        Err(_) => anyhow::bail!("{wanted:?} and one of {statuses:?} were not said, but {said:?}"),
+        Ok(result) => result,
+        Err(_) => {
+            anyhow::bail!("{expected:?} and one of {statuses:?} were not said, but {received:?}")
+        }
     }
 }

@@ -1,5 +1,7 @@
-//! Two of three disks are gone for good: the survivor says what it holds and what it cannot know,
-//! carries on alone with every entry that it held, and its minions come back. A lost master that
+//! Recovery after the disks of two of three masters are lost for good.
+//!
+//! The surviving master reports which log entries it holds and what it cannot know. It then
+//! continues alone with every entry that it held, and the minions reconnect. A lost master that
 //! returns is refused.
 
 use crate::support::backup_steps::{Writer, job_of, master_command};
@@ -13,8 +15,8 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-/// Where the command dies: before and after each of its two writes, and once before it has begun to
-/// write.
+/// The fault points at which `recover apply` is made to crash: once before it starts to write, and
+/// before and after each of its two writes.
 const DIES_AT: [&str; 5] = [
     "log.append.before=abort@1",
     "log.sync.after=abort@1",
@@ -23,12 +25,15 @@ const DIES_AT: [&str; 5] = [
     "mark.write.after=abort@1",
 ];
 
+/// Extracts the machine-readable report from the output of `recover plan`. Returns the report as
+/// text and as parsed JSON.
 fn report_of(plan: &str) -> anyhow::Result<(String, Value)> {
     let line =
         plan.lines().find_map(|line| line.strip_prefix("report ")).context("there is a report")?;
     Ok((line.to_owned(), serde_json::from_str(line)?))
 }
 
+/// Copies a directory recursively.
 fn copy(from: &Path, to: &Path) -> anyhow::Result<()> {
     std::fs::create_dir_all(to)?;
     for entry in std::fs::read_dir(from)? {
@@ -43,14 +48,15 @@ fn copy(from: &Path, to: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// `recover apply`, with the root key out of the safe.
+/// Returns the arguments of `saltern-master recover apply` for the cluster with id `cluster`,
+/// including those that supply the root key.
 fn apply_words(world: &World, cluster: &str) -> Vec<String> {
-    let words = ["recover", "apply", "--confirm", cluster].map(str::to_owned);
-    words.into_iter().chain(world.cluster.fleet.root_key()).collect()
+    let arguments = ["recover", "apply", "--confirm", cluster].map(str::to_owned);
+    arguments.into_iter().chain(world.cluster.fleet.root_key()).collect()
 }
 
-/// On a copy of the survivor's directory, the command dies at `spec` and is run again: the same
-/// comes of it.
+/// Checks that `recover apply` can be repeated with the same result after it has crashed at the
+/// fault point `spec`. Works on a copy of the survivor's data directory.
 fn dies_and_is_repeated(
     world: &World,
     survivor: usize,
@@ -64,6 +70,8 @@ fn dies_and_is_repeated(
     let mut apply = apply_words(world, cluster);
     apply.extend(["--data-dir".into(), dir.clone()]);
     let apply: Vec<&str> = apply.iter().map(String::as_str).collect();
+
+    // Run the command with the fault armed, so that it aborts.
     let mut dying = Command::new(&world.cluster.fleet.binaries().master);
     dying
         .args(&apply)
@@ -73,6 +81,7 @@ fn dies_and_is_repeated(
     let died = dying.output()?;
     ensure!(died.status.code().is_none(), "{spec}: it did not die: {}", said(&died));
 
+    // The directory must still be consistent, and a second attempt must succeed.
     let checked = master_command(world, survivor, &["check", "--data-dir", &dir])?;
     ensure!(checked.status.success(), "{spec}: {}", said(&checked));
     let again = master_command(world, survivor, &apply)?;
@@ -96,8 +105,8 @@ async fn a_lost_quorum_is_recovered_with_every_entry_that_the_survivor_held() ->
     let lost: Vec<usize> = (0..3).filter(|number| *number != survivor).collect();
     let keys = world.cluster.client(survivor).get::<Vec<KeyView>>("/v1/keys", "").await?.value;
 
-    // One more write reaches the survivor's disk and no other: the client never hears what became
-    // of it.
+    // Make one more write that reaches only the survivor's disk. The client never learns its
+    // outcome.
     for number in &lost {
         let process = world.cluster.fleet.masters[*number].process.as_ref().context("it runs")?;
         ensure!(process.freeze_whole(SETTLE).await, "it does not stop");
@@ -113,13 +122,13 @@ async fn a_lost_quorum_is_recovered_with_every_entry_that_the_survivor_held() ->
 
     for number in &lost {
         world.kill_master(*number)?;
-        // One copy for a lost master that returns.
+        // Set the directory aside, so that the lost master can return with it later.
         let data = world.cluster.fleet.masters[*number].data();
         std::fs::rename(&data, data.with_file_name("returns"))?;
     }
 
-    // The plan: not while it runs; then what is held, what is brought back, what the survivor
-    // cannot know.
+    // `recover plan` is refused while the master runs. Once the master is stopped, the plan lists
+    // the entries that it holds, those that recovery brings back, and what it cannot know.
     let running = master_command(&world, survivor, &["recover", "plan"])?;
     ensure!(running.status.code() == Some(75), "{}", said(&running));
 
@@ -129,40 +138,39 @@ async fn a_lost_quorum_is_recovered_with_every_entry_that_the_survivor_held() ->
 
     let plan = String::from_utf8(planned.stdout)?;
     let (line, report) = report_of(&plan)?;
-    let held = report["last"].as_u64().context("last")?;
+    let last_index = report["last"].as_u64().context("last")?;
     let committed = report["committed"].as_u64().context("committed")?;
-    ensure!(held > committed, "the unanswered write is on its disk: {report}");
+    ensure!(last_index > committed, "the unanswered write is on its disk: {report}");
 
     let newest = acknowledged.settings.iter().map(|write| write.upto).max().context("some")?;
-    ensure!(held > newest, "{report}, acknowledged up to {newest}");
+    ensure!(last_index > newest, "{report}, acknowledged up to {newest}");
 
-    for words in [
+    for expected in [
         "1 of 3 voters",
         "brought back",
-        &format!("every entry up to {held}"),
-        &format!("beyond entry {held}"),
+        &format!("every entry up to {last_index}"),
+        &format!("beyond entry {last_index}"),
         "not known",
         "generation 2",
     ] {
-        ensure!(plan.contains(words), "{words:?} is not in:\n{plan}");
+        ensure!(plan.contains(expected), "{expected:?} is not in:\n{plan}");
     }
 
-    // The others' reports would be compared: with one of them there is a majority and nothing to
-    // recover.
+    // Given the report of a second voter, the plan sees a majority and finds recovery unnecessary.
     let mut other = report.clone();
     let lost_id =
         report["voters"].as_array().context("voters")?.iter().map(|voter| voter[0].clone());
     other["master"] = lost_id.into_iter().find(|id| *id != report["master"]).context("another")?;
-    other["last"] = (held - 1).into();
+    other["last"] = (last_index - 1).into();
     let both =
         master_command(&world, survivor, &["recover", "plan", "--report", &other.to_string()])?;
     ensure!(String::from_utf8_lossy(&both.stdout).contains("not needed"), "{} {line}", said(&both));
 
-    // Applying it: the right cluster only, harmless to be killed at any time, and to be repeated.
+    // `recover apply` requires the right cluster id. It is safe to kill at any time and to repeat.
     let cluster = report["cluster"].as_str().context("its id")?.to_owned();
     let apply = |cluster: &str| {
-        let words = apply_words(&world, cluster);
-        master_command(&world, survivor, &words.iter().map(String::as_str).collect::<Vec<_>>())
+        let arguments = apply_words(&world, cluster);
+        master_command(&world, survivor, &arguments.iter().map(String::as_str).collect::<Vec<_>>())
     };
     let wrong = apply(&"0".repeat(cluster.len()))?;
     ensure!(wrong.status.code() == Some(64) && said(&wrong).contains(&cluster), "{}", said(&wrong));
@@ -182,8 +190,8 @@ async fn a_lost_quorum_is_recovered_with_every_entry_that_the_survivor_held() ->
     let checked = master_command(&world, survivor, &["check"])?;
     ensure!(checked.status.success(), "{}", said(&checked));
 
-    // It serves with everything that it held, the unanswered write as well, and its minions come
-    // back.
+    // The survivor serves every entry that it held, including the unacknowledged write, and the
+    // minions reconnect.
     world.start_master(survivor)?;
     let status = world.cluster.wait_for_serving(survivor, SETTLE).await?;
     ensure!(status.master_list == (2, 1) && status.members.len() == 1, "{status:?}");
@@ -209,7 +217,7 @@ async fn a_lost_quorum_is_recovered_with_every_entry_that_the_survivor_held() ->
 
     returns_in_vain(&mut world, survivor, &lost).await?;
 
-    // New ones join, under fresh ids.
+    // New masters can join, and get new ids.
     let known =
         world.cluster.client(survivor).get::<ClusterStatus>("/v1/cluster/status", "").await?.value;
     ensure!(known.members.len() == 1, "{known:?}");
@@ -229,9 +237,11 @@ async fn a_lost_quorum_is_recovered_with_every_entry_that_the_survivor_held() ->
     Ok(())
 }
 
-/// A lost master comes back with its old disk: the survivor does not speak to it, it serves no
-/// minion, and it does not get a new id for its old name. When a whole majority of them does,
-/// minions that have met the survivor do not obey them.
+/// Checks that lost masters which return with their old disks can do no harm.
+///
+/// A lost master cannot rejoin under its old name. Even if the lost masters form a majority of the
+/// old cluster, minions that have connected to the survivor do not obey them. They exit as soon as
+/// they reach the survivor.
 async fn returns_in_vain(world: &mut World, survivor: usize, lost: &[usize]) -> anyhow::Result<()> {
     for number in lost {
         let data = world.cluster.fleet.masters[*number].data();
@@ -244,8 +254,8 @@ async fn returns_in_vain(world: &mut World, survivor: usize, lost: &[usize]) -> 
     std::fs::remove_dir_all(&data)?;
     copy(&data.with_file_name("returns"), &data)?;
 
-    // The survivor stands still: no master tells the lost ones that they are of the past, and only
-    // minions can know it.
+    // Freeze the survivor, so that no master informs the lost ones that they are outdated. Only the
+    // minions know of the newer generation then.
     world.cluster.fleet.masters[survivor].process.as_ref().context("it runs")?.freeze();
     for number in lost {
         world.start_master(*number)?;
@@ -265,7 +275,8 @@ async fn returns_in_vain(world: &mut World, survivor: usize, lost: &[usize]) -> 
     );
     ensure!(!mark.exists(), "a lost master's job ran");
 
-    // It goes on, and shows them the master list of the newer generation: they end by themselves.
+    // Once thawed, the survivor shows the lost masters the master list of the newer generation, and
+    // they exit.
     world.cluster.fleet.masters[survivor].process.as_ref().context("it runs")?.thaw();
 
     for number in lost {

@@ -1,4 +1,4 @@
-//! What keeps working, and what is reported, when a master is lost and replaced.
+//! File sources and monitoring when a master is lost and replaced.
 
 use crate::support::shell::Shell;
 use anyhow::Context;
@@ -28,6 +28,7 @@ async fn directories_of_a_lost_master_are_reported_until_another_master_takes_th
     world.kill_master(2)?;
     shell.run("echo second > $LAB/salt/motd")?;
 
+    // While master-3 is down, the commands report that edits are not published.
     let offline =
         "file_roots of base: edits are not published, because the master master-3 does not answer";
     shell.until("saltern doctor --no-local | grep 'members of master-3: it does not answer'")?;
@@ -38,14 +39,15 @@ async fn directories_of_a_lost_master_are_reported_until_another_master_takes_th
     shell.until("saltern cluster remove master-3 --yes")?;
     shell.until("saltern doctor --no-local | grep 'master-3 is no longer in the cluster'")?;
 
+    // Configuring the directory on another master publishes the edit.
     add_line(&mut world, 1, &file_roots)?;
     shell.until("saltern files show motd | grep second")?;
     shell.until("saltern files update")?;
     Ok(())
 }
 
-/// Starts Prometheus with the shipped configuration, in which only the targets and the interval are
-/// replaced.
+/// Starts Prometheus on `address` with the shipped configuration, changing only the scrape targets
+/// and the interval.
 fn start_prometheus(world: &World, shell: &Shell, address: &str) -> anyhow::Result<Process> {
     let lab = world.dir.path();
     let fleet = &world.cluster.fleet;
@@ -85,6 +87,7 @@ async fn prometheus_with_the_shipped_configuration_scrapes_a_master_that_got_a_n
             .await?;
     let shell = Shell::of(&world)?;
 
+    // Give the third master a new id by rejoining it.
     world.kill_master(2)?;
     let program = world.cluster.fleet.binaries().master.clone();
     let config = world.cluster.fleet.masters[2].config();

@@ -1,9 +1,9 @@
-//! A rolling restart under load: every master is drained, ended, started again and given minions
-//! again, one after the other, while jobs are submitted all the time. No job fails, no return is
-//! lost, and nothing starts twice.
+//! A rolling restart under load. One master after the other is drained, stopped, started and
+//! undrained, while jobs are submitted continuously. No job may fail, no return may be lost, and no
+//! job may start twice on a minion.
 //!
-//! Most minions are a swarm, which counts its own starts; a few are real processes, whose jobs
-//! leave their marks on the disk.
+//! Most minions are simulated in one process, the swarm, which counts their job starts. A few are
+//! real processes, whose jobs record each start on disk.
 
 use anyhow::{Context, ensure};
 use saltern_jepsen::real::{SETTLE, Wish, World, assert_exact, said};
@@ -19,14 +19,14 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
-/// Minions of the swarm.
+/// The number of simulated minions.
 const SWARM: usize = 60;
 
-/// Real minions beside it.
+/// The number of minions that are real processes.
 const REAL: usize = 3;
 
-/// Pause between two jobs of the stream: one is always under way, and a development build on two
-/// cores keeps up with them.
+/// The pause between two jobs of a stream. One job is always in progress at this rate, and a debug
+/// build on two cores keeps up.
 const EVERY: Duration = Duration::from_secs(1);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -37,10 +37,13 @@ async fn every_master_is_restarted_in_turn_and_no_job_of_a_constant_stream_notic
         Wish { masters: 3, minions: REAL, minion_extra: minion_extra.clone(), ..Wish::default() };
     let mut world = World::of(wish).await?;
     let mut swarm = attach(&world, minion_extra).await?;
+
+    // Start two streams of jobs: one for all minions, and one for the real minions.
     let stop = CancellationToken::new();
     let stream = tokio::spawn(stream(world.cluster.client_of(&[0, 1, 2]), stop.clone()));
-    let marks = Burst::new(&world.dir.path().join("rolling"), 0.3)?;
-    let marking = tokio::spawn(mark(marks, world.cluster.client_of(&[1, 2, 0]), stop.clone()));
+    let real_jobs = Burst::new(&world.dir.path().join("rolling"), 0.3)?;
+    let real_stream =
+        tokio::spawn(mark(real_jobs, world.cluster.client_of(&[1, 2, 0]), stop.clone()));
     let lost_before = swarm.figures().await?.lost;
 
     let clock = SystemClock::new();
@@ -51,36 +54,39 @@ async fn every_master_is_restarted_in_turn_and_no_job_of_a_constant_stream_notic
         println!("master {} drained and ended within {:.1} s", number + 1, took.as_secs_f64());
     }
 
-    // Another moment of work with every master there.
+    // Let a few more jobs run with all masters up.
     tokio::time::sleep(4 * EVERY).await;
     stop.cancel();
     let submitted = stream.await??;
-    let marks = marking.await??;
+    let real_jobs = real_stream.await??;
     println!(
         "{} jobs for all minions, {} for real minions",
         submitted.len(),
-        marks.submitted.len()
+        real_jobs.submitted.len()
     );
-    ensure!(submitted.len() >= 6 && marks.submitted.len() >= 6, "there was no stream");
+    ensure!(submitted.len() >= 6 && real_jobs.submitted.len() >= 6, "there was no stream");
 
     settle(&world, &mut swarm, &submitted).await?;
     let figures = swarm.figures().await?;
 
-    // A minion whose master leaves is handed on: it is never away.
+    // A draining master hands its minions over, so they should never be without a master. The count
+    // is printed but not checked.
     println!(
         "{} times a minion of {SWARM} was without a master; {} dials",
         figures.lost - lost_before,
         figures.attempts
     );
-    let tally = world.settle(&marks, &[0, 1, 2]).await?;
-    assert_exact(&tally, marks.submitted.len() * REAL, "a rolling restart");
+
+    // Each job of the real minions ran exactly once and succeeded.
+    let tally = world.settle(&real_jobs, &[0, 1, 2]).await?;
+    assert_exact(&tally, real_jobs.submitted.len() * REAL, "a rolling restart");
     ensure!(tally.interrupted == 0, "{} jobs were interrupted", tally.interrupted);
 
     let failed: Vec<_> = tally
         .views
         .iter()
         .flat_map(|view| view.returns.values())
-        .filter(|one| !one.success)
+        .filter(|returned| !returned.success)
         .collect();
     ensure!(failed.is_empty(), "{failed:?}");
 
@@ -88,7 +94,8 @@ async fn every_master_is_restarted_in_turn_and_no_job_of_a_constant_stream_notic
     Ok(())
 }
 
-/// Starts the swarm, accepts its keys, and waits until each has a second session.
+/// Starts the swarm with the additional minion settings `extra`, accepts its keys, and waits until
+/// every simulated minion is ready and has a standby session.
 async fn attach(world: &World, extra: String) -> anyhow::Result<Swarm> {
     let fleet = &world.cluster.fleet;
     let session = fleet.ports().session;
@@ -109,15 +116,15 @@ async fn attach(world: &World, extra: String) -> anyhow::Result<Swarm> {
 
     swarm.wait("every key to be pending", SETTLE, |figures| figures.pending == SWARM).await?;
     world.cluster.accept_all(0).await?;
-    let waits = |figures: &saltern_wire::testing::swarm::Figures| {
+    let all_ready = |figures: &saltern_wire::testing::swarm::Figures| {
         figures.ready == SWARM && figures.standby == SWARM
     };
-    swarm.wait("every minion to work, with a second session", SETTLE, waits).await?;
+    swarm.wait("every minion to work, with a second session", SETTLE, all_ready).await?;
     Ok(swarm)
 }
 
-/// Jobs for all minions, until it is stopped. One that is not taken is a failure of the whole: the
-/// client asks every master by itself.
+/// Submits jobs for all minions until `stop` is cancelled, and returns them. Fails if any
+/// submission fails, because the client already tries every master by itself.
 async fn stream(
     mut client: saltern_client::Client,
     stop: CancellationToken,
@@ -132,7 +139,8 @@ async fn stream(
     Ok(submitted)
 }
 
-/// Jobs for the real minions that count their starts, until it is stopped.
+/// Submits jobs for the real minions until `stop` is cancelled, and returns the burst. These jobs
+/// record their starts on disk.
 async fn mark(
     mut burst: Burst,
     mut client: saltern_client::Client,
@@ -146,8 +154,8 @@ async fn mark(
     Ok(burst)
 }
 
-/// Drains a master, ends it, and starts it again as one that takes minions. Gives how long it took
-/// until it had ended.
+/// Drains, stops, starts and undrains the master with index `number`. Returns the time from the
+/// start of the drain until the master had exited.
 async fn restart(
     world: &mut World,
     number: usize,
@@ -159,14 +167,15 @@ async fn restart(
     let drained = cli(world, &others, &["cluster", "drain", &name, "--yes"]).await?;
     ensure!(drained.status.code() == Some(0), "{}", said(&drained));
 
-    let gone = |list: &MinionList| {
+    // Stop the master only after all of its minions have moved.
+    let all_moved = |list: &MinionList| {
         let elsewhere = |view: &saltern_wire::api::MinionView| {
             view.presence == Presence::Connected && view.master.as_deref() != Some(&name)
         };
         list.minions.iter().all(elsewhere)
     };
 
-    world.cluster.wait(others[0], "every minion to be elsewhere", "/v1/minions", gone).await?;
+    world.cluster.wait(others[0], "every minion to be elsewhere", "/v1/minions", all_moved).await?;
     let process = world.cluster.fleet.masters[number].process.as_mut().context("it runs")?;
     process.terminate();
     let ending = process.wait(SETTLE).await.context("it does not end")?;
@@ -179,7 +188,7 @@ async fn restart(
     let undrained = cli(world, &others, &["cluster", "undrain", &name, "--yes"]).await?;
     ensure!(undrained.status.code() == Some(0), "{}", said(&undrained));
 
-    // The next one goes only when this one counts again.
+    // The next master may be stopped only when the cluster can tolerate a failure again.
     let caught_up = |status: &ClusterStatus| {
         status.quorum
             && status.failure_tolerance >= 1
@@ -192,7 +201,8 @@ async fn restart(
     Ok(took)
 }
 
-/// Runs `saltern` while the stream goes on.
+/// Runs `saltern` against the given masters on a blocking thread, so that the streams of jobs
+/// continue meanwhile.
 async fn cli(world: &World, masters: &[usize], arguments: &[&str]) -> anyhow::Result<Output> {
     let sockets = masters.iter().map(|number| world.cluster.fleet.masters[*number].socket());
     let servers: Vec<String> =
@@ -209,8 +219,8 @@ async fn cli(world: &World, masters: &[usize], arguments: &[&str]) -> anyhow::Re
     Ok(output.await??)
 }
 
-/// Every job of the stream is answered by every minion, with success, the same at every master; and
-/// ran once.
+/// Checks that every minion ran each submitted job exactly once and successfully, and that all
+/// masters hold the same returns.
 async fn settle(world: &World, swarm: &mut Swarm, submitted: &[Submitted]) -> anyhow::Result<()> {
     for job in submitted {
         let mut first = None;
@@ -232,11 +242,12 @@ async fn settle(world: &World, swarm: &mut Swarm, submitted: &[Submitted]) -> an
         }
     }
 
+    // The swarm's own counters show whether any job started twice.
     let committed = |figures: &saltern_wire::testing::swarm::Figures| figures.waiting == 0;
     let figures = swarm.wait("every outcome to be committed", SETTLE, committed).await?;
     ensure!(figures.doubled == 0, "{} jobs began twice on a minion", figures.doubled);
 
-    let due = (submitted.len() * SWARM) as u64;
-    ensure!(figures.jobs == due, "{} starts of {due}", figures.jobs);
+    let expected_starts = (submitted.len() * SWARM) as u64;
+    ensure!(figures.jobs == expected_starts, "{} starts of {expected_starts}", figures.jobs);
     Ok(())
 }

@@ -18,12 +18,12 @@ fn restart_with(world: &mut World, number: usize, old: &str, new: &str) -> anyho
     world.start_master(number)
 }
 
-/// Waits until the log of master `number` has contained `words` since its last start.
-async fn wait_for_log(world: &World, number: usize, words: &str) -> anyhow::Result<()> {
+/// Waits until the log that master `number` has written since its last start contains `text`.
+async fn wait_for_log(world: &World, number: usize, text: &str) -> anyhow::Result<()> {
     eventually(async || {
         let process = world.cluster.fleet.masters[number].process.as_ref();
         let log = process.map(|process| process.said()).unwrap_or_default();
-        ensure!(log.contains(words), "the log lacks {words:?}:\n{log}");
+        ensure!(log.contains(text), "the log lacks {text:?}:\n{log}");
         Ok(())
     })
     .await
@@ -98,15 +98,17 @@ async fn an_edit_changes_the_cluster_and_a_later_command_survives_a_restart_but_
     let mut world = World::calm(3, 0).await?;
     let shell = Shell::of(&world)?;
 
+    // An edit of one master's file changes the cluster's setting, and is audited.
     restart_with(&mut world, 2, "region:", "keep_jobs_seconds: 604800\nregion:")?;
     wait_for_log(&world, 2, "changed a cluster setting").await?;
     shell.until("saltern config get keep_jobs_seconds | grep 604800")?;
     shell.until("saltern audit | grep 'keep_jobs_seconds = 604800'")?;
 
+    // A later command overrides the file, even after a restart with the file unchanged.
     shell.until("saltern config set keep_jobs_seconds 3600")?;
     restart_with(&mut world, 2, "region:", "region:")?;
 
-    // The first master reports what the third master's file says.
+    // The third master logs that its file is overridden, and the first master reports it too.
     let overridden =
         "configuration has `keep_jobs_seconds: 604800`, but the cluster's setting is 3600";
     wait_for_log(&world, 2, overridden).await?;
@@ -135,6 +137,8 @@ async fn a_read_only_directory_for_backups_or_audit_is_reported_with_the_line_fo
 
     let directory = tempfile::tempdir()?;
     let path = directory.path().display();
+
+    // Put the directories for backups and the audit log on a read-only file system.
     let mount = |arguments: &[&str]| {
         std::process::Command::new(arguments[0])
             .args(&arguments[1..])

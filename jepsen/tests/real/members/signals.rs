@@ -1,4 +1,4 @@
-//! How running masters and minions react to Unix signals.
+//! The reactions of running masters and minions to Unix signals.
 
 use crate::support::shell::Shell;
 use anyhow::{Context, ensure};
@@ -7,23 +7,25 @@ use saltern_lab::fleet::process::Process;
 use saltern_wire::Value;
 use std::time::Duration;
 
-/// What a master logs just before it stops in order to restart with another profile.
+/// The message that a master logs just before it restarts with another timing profile.
 const RESTARTING: &str = "the cluster has another profile";
 
+/// Returns the process of the running master with index `number`.
 fn master(world: &mut World, number: usize) -> anyhow::Result<&mut Process> {
     world.cluster.fleet.masters[number].process.as_mut().context("the master is not running")
 }
 
-/// Returns as soon as possible after `process` has logged `words`.
-async fn watch_log(process: &Process, words: &str) -> anyhow::Result<()> {
+/// Waits until `process` has logged `text`. Polls without sleeping, so that the caller can react at
+/// once.
+async fn watch_log(process: &Process, text: &str) -> anyhow::Result<()> {
     let logged = async {
-        while !process.said().contains(words) {
+        while !process.said().contains(text) {
             tokio::task::yield_now().await;
         }
     };
     tokio::time::timeout(SETTLE, logged)
         .await
-        .with_context(|| format!("the log lacks {words:?}: {}", process.said()))
+        .with_context(|| format!("the log lacks {text:?}: {}", process.said()))
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -43,8 +45,8 @@ async fn sigterm_ends_a_master_that_is_restarting_for_another_profile() -> anyho
 async fn restarting_for_another_profile_logs_no_error() -> anyhow::Result<()> {
     let mut world = World::masters_of(Wish { masters: 3, ..Wish::default() }).await?;
 
-    // The errors came from requests that reached Raft after it had stopped, so every master gets a
-    // stream of them.
+    // Such errors used to come from requests that reached Raft after it had stopped, so send every
+    // master a stream of requests.
     let mut writers = tokio::task::JoinSet::new();
     for number in (0..3).cycle().take(12) {
         let mut client = world.cluster.client(number);
@@ -56,6 +58,7 @@ async fn restarting_for_another_profile_logs_no_error() -> anyhow::Result<()> {
         });
     }
 
+    // Changing the profile makes every master restart.
     Shell::of(&world)?.until("saltern config set profile geo")?;
 
     for number in 0..3 {
@@ -91,7 +94,8 @@ async fn sigusr1_and_sigusr2_are_answered_in_the_log_and_end_nothing() -> anyhow
         tokio::time::timeout(SETTLE, answered).await.with_context(|| process.said())?;
     }
 
-    // The parent of a job's shell is its supervisor. The shell itself has the default action again.
+    // A job's supervisor, the parent of its shell, survives the signal too. The shell itself has
+    // the default action, so the signal kills it.
     shell.says("salt minion-1 cmd.run 'kill -USR1 $PPID; echo alive'", 0, &["alive"])?;
     shell.says("salt minion-1 cmd.run 'kill -USR1 $$; echo alive' | grep alive", 1, &[])?;
     Ok(())

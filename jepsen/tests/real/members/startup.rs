@@ -1,5 +1,5 @@
-//! A master that cannot start says why in one line, with the exit code for it, and leaves nothing
-//! behind.
+//! A master that cannot start prints the reason in one line, exits with the matching code, and
+//! leaves no files behind.
 
 use saltern_consensus::pki::Credentials;
 use saltern_jepsen::real::{Wish, World, eventually, said};
@@ -11,22 +11,25 @@ use std::net::TcpListener;
 use std::path::Path;
 use std::process::{Command, Output};
 
+/// Runs `saltern-master` with `arguments` and the configuration file `config`, and returns its
+/// output.
 fn master(arguments: &[&str], config: &Path) -> Output {
     let binaries = Binaries::find().expect("the programs are built");
-    // A master that starts although it should not fails the test, instead of holding it up.
+    // With the timeout, a master that wrongly starts fails the test instead of blocking it.
     let mut command = Command::new("timeout");
     command.arg("60").arg(binaries.master);
     command.args(arguments).arg("-c").arg(config).env("SALTERN_LOG", "off");
     command.output().expect("it starts")
 }
 
-/// Checks that `output` is one line on stderr that holds every one of `parts`, with this exit code.
+/// Asserts that a command exited with `code` and wrote one line to stderr that contains all of
+/// `parts`.
 fn assert_refused(output: &Output, code: i32, parts: &[&str]) {
-    let told = String::from_utf8_lossy(&output.stderr);
-    assert_eq!(output.status.code(), Some(code), "{told}");
-    assert_eq!(told.trim().lines().count(), 1, "one line: {told}");
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert_eq!(output.status.code(), Some(code), "{stderr}");
+    assert_eq!(stderr.trim().lines().count(), 1, "one line: {stderr}");
     for part in parts {
-        assert!(told.contains(part), "{part:?} is named: {told}");
+        assert!(stderr.contains(part), "{part:?} is named: {stderr}");
     }
 }
 
@@ -51,10 +54,12 @@ fn a_wrong_configuration_is_one_line_and_leaves_no_trace() {
         assert!(!data.exists(), "{line} left a data directory");
     }
 
+    // A `data_dir` that is a regular file is refused.
     std::fs::write(&config, format!("interface: 127.0.0.1\ndata_dir: {}\n", config.display()))
         .expect("a file");
     assert_refused(&master(&init, &config), 78, &["master.yaml"]);
 
+    // So is `run` before `init` or `join`.
     std::fs::write(&config, format!("interface: 127.0.0.1\ndata_dir: {}\n", data.display()))
         .expect("a file");
     assert_refused(&master(&["run"], &config), 78, &["init", "join"]);
@@ -67,7 +72,7 @@ async fn a_used_port_and_a_used_directory_are_named() -> anyhow::Result<()> {
     let dir = world.cluster.fleet.masters[0].dir.clone();
     let running = std::fs::read_to_string(dir.join("master.yaml"))?;
 
-    // The same directory, other ports.
+    // Start a second master on the same data directory, with other ports.
     let ports = world.cluster.fleet.ports();
     let mut moved = running.clone();
     for port in [ports.publish, ports.session, ports.mesh, ports.api] {
@@ -79,7 +84,7 @@ async fn a_used_port_and_a_used_directory_are_named() -> anyhow::Result<()> {
     assert_refused(&master(&["run"], &second), 75, &["data", "in use"]);
     assert!(world.cluster.fleet.first_dead().is_none(), "the first master goes on");
 
-    // The same ports, after the first master has ended: another program listens on each in turn.
+    // Stop the first master, then occupy each of its ports in turn and try to start it.
     let address = world.cluster.fleet.masters[0].address;
     world.kill_master(0)?;
     for port in [ports.publish, ports.session, ports.mesh, ports.api] {
@@ -98,10 +103,11 @@ async fn changed_settings_are_refused_with_a_remedy_that_makes_them_take_effect(
 -> anyhow::Result<()> {
     let mut world = World::masters_of(Wish { masters: 3, ..Wish::default() }).await?;
 
-    // The remedy depends on the peers that the master has written down.
+    // The suggested remedy depends on the peers in the master's stored master list, so wait until
+    // that list is up to date.
     eventually(async || {
-        let held = Credentials::load(&SystemDisk, &world.cluster.fleet.masters[2].data())?;
-        let masters = held.master_list.verify(&held.ca)?.masters.clone();
+        let credentials = Credentials::load(&SystemDisk, &world.cluster.fleet.masters[2].data())?;
+        let masters = credentials.master_list.verify(&credentials.ca)?.masters.clone();
         anyhow::ensure!(
             masters.iter().all(|master| master.state == MasterState::Active),
             "{masters:?}"
@@ -111,6 +117,7 @@ async fn changed_settings_are_refused_with_a_remedy_that_makes_them_take_effect(
     .await?;
     world.kill_master(2)?;
 
+    // Each setting that differs from the master list is refused, with the advice to rejoin.
     let config = world.cluster.fleet.masters[2].config();
     let address = world.cluster.fleet.masters[2].address;
     let moved = std::net::Ipv4Addr::from_bits(address.to_bits() + 10).to_string();
@@ -128,6 +135,7 @@ async fn changed_settings_are_refused_with_a_remedy_that_makes_them_take_effect(
         assert_refused(&master(&["run", flag, value], &config), 78, &parts);
     }
 
+    // Following that advice makes the new address and zone take effect.
     let text = std::fs::read_to_string(&config)?.replace(&address.to_string(), &moved);
     std::fs::write(&config, text.replace("zone: master-3", "zone: cellar"))?;
     let rejoined = master(&["rejoin", "--force"], &config);

@@ -1,4 +1,5 @@
-//! A machine is copied with its minion's data directory.
+//! Detection of a cloned minion: a machine that was copied together with the minion's data
+//! directory.
 
 use crate::support::shell::Shell;
 use anyhow::{Context, ensure};
@@ -17,6 +18,9 @@ async fn with_one_master_the_copy_is_noticed_when_the_replaced_agent_returns() -
     scenario(1).await
 }
 
+/// Checks clone detection on a cluster of `masters` masters. A restarted minion must not count as a
+/// clone. A real copy must be reported, and its jobs must wait until an operator accepts the key
+/// again.
 async fn scenario(masters: usize) -> anyhow::Result<()> {
     let mut world = World::up(masters, 1).await?;
     let shell = Shell::of(&world)?;
@@ -26,7 +30,8 @@ async fn scenario(masters: usize) -> anyhow::Result<()> {
     let program = fleet.binaries().minion.clone();
     let environment = fleet.minions[0].environment.clone();
 
-    // As after a power cut: the sessions of the first agent still stand when the next one attaches.
+    // Restart the minion as after a power cut: the old process's sessions are still open when the
+    // new process connects. This is not a clone.
     let first = fleet.minions[0].process.take().context("it runs")?;
     first.freeze();
     shell.run(&format!("cp -a {data} {data}.copy && rm {data}/lock"))?;
@@ -35,6 +40,7 @@ async fn scenario(masters: usize) -> anyhow::Result<()> {
     first.kill();
     ensure!(!shell.run("salt minion-1 cmd.run true && saltern minion list")?.contains("cloned"));
 
+    // Now run a second minion on the copied directory.
     let arguments =
         ["run", "-c", &config, "--data-dir", &format!("{data}.copy")].map(str::to_owned);
     let copy = Process::start(
@@ -52,18 +58,20 @@ async fn scenario(masters: usize) -> anyhow::Result<()> {
         &["minions of minion-1: cloned", "key accept --fingerprint"],
     )?;
 
+    // The clone also appears in the metrics and in the event stream.
     let token = shell.run("saltern token create metrics --role viewer")?;
     for (path, part) in
         [("/metrics", "saltern_minions_cloned 1"), ("/v1/events?from=1.0", r#""act":"cloned""#)]
     {
         let head = format!("GET {path} HTTP/1.1\r\nAuthorization: Bearer {token}");
-        let look = async {
+        let poll = async {
             while !crate::security::permissions::ask(&world, &head, "").await?.contains(part) {}
             anyhow::Ok(())
         };
-        tokio::time::timeout(saltern_jepsen::real::SETTLE, look).await.context(path)??;
+        tokio::time::timeout(saltern_jepsen::real::SETTLE, poll).await.context(path)??;
     }
 
+    // A job for the cloned minion waits, and accepting the key by name does not release it.
     let jid = shell
         .run(r#"saltern run minion-1 --queue 1h --async cmd.run "echo ran >> $LAB/ran" | grep -o '[0-9]\{20\}'"#)?;
     shell.says(
@@ -77,6 +85,8 @@ async fn scenario(masters: usize) -> anyhow::Result<()> {
         0,
         &["cloned", "stop the minion on the copy"],
     )?;
+
+    // After the copy is stopped and the key is accepted by fingerprint, the job runs once.
     copy.kill();
     shell.run(&format!(
         "saltern key accept --fingerprint $(saltern-minion fingerprint -c {config})"

@@ -1,4 +1,4 @@
-//! What becomes of a minion's jobs and mine data when it, or its master, dies.
+//! A minion's jobs and mine data when the minion or its master is killed.
 
 use saltern_jepsen::real::{SETTLE, Wish, World, assert_exact};
 use saltern_lab::fleet::jobs;
@@ -56,6 +56,7 @@ async fn a_job_that_died_with_its_minion_is_interrupted_once_and_not_run_again()
     Ok(())
 }
 
+/// Waits until `count` starts (pairs of job and minion) of the burst have been recorded.
 async fn wait_for_starts(
     burst: &saltern_lab::fleet::burst::Burst,
     count: usize,
@@ -82,6 +83,8 @@ async fn mine_data_sent_through_one_master_is_read_through_another_before_and_af
         let alive: Vec<usize> = (0..3)
             .filter(|number| world.cluster.fleet.masters[*number].process.is_some())
             .collect();
+
+        // Have minion-1 send the new value to the mine.
         let mut send = jobs::job(TargetKind::Glob, "minion-1", "mine.send", &["fact".into()]);
         send.arguments.push(format!("cat {}", fact.display()).into());
         send.keywords.insert("mine_function".into(), "cmd.run".into());
@@ -90,11 +93,12 @@ async fn mine_data_sent_through_one_master_is_read_through_another_before_and_af
         let sent = view.returns.values().next().map(|returned| returned.success);
         assert_eq!(sent, Some(true), "mine.send: {view:?}");
 
-        for asked in &alive {
-            let mut client = world.cluster.client(*asked);
+        for master in &alive {
+            let mut client = world.cluster.client(*master);
             let path = "/v1/mine?kind=glob&target=minion-1&function=fact";
 
-            // The revision of the return is handed back: this master reads at least that far.
+            // Pass a log index that includes the return, so that this master first catches up to
+            // it.
             let revision = format!("revision={}", newest_revision(&world, alive[0]).await?);
             let entries = client.get::<Vec<MineEntry>>(path, &revision).await?.value;
             let values: Vec<&Value> = entries.iter().map(|entry| &entry.value).collect();
@@ -102,10 +106,11 @@ async fn mine_data_sent_through_one_master_is_read_through_another_before_and_af
                 values,
                 [&Value::String(value.clone())],
                 "round {round}, read at master {}",
-                asked + 1
+                master + 1
             );
         }
 
+        // Halfway through, kill the master that the minion is attached to.
         if round == 1 {
             let number = world.master_of(alive[0], "minion-1").await?;
             world.kill_master(number)?;
@@ -117,7 +122,8 @@ async fn mine_data_sent_through_one_master_is_read_through_another_before_and_af
     Ok(())
 }
 
-async fn newest_revision(world: &World, asked: usize) -> anyhow::Result<u64> {
-    let answer = world.cluster.client(asked).get::<Value>("/v1/config", "").await?;
+/// Returns the log index that the master with index `master` has applied.
+async fn newest_revision(world: &World, master: usize) -> anyhow::Result<u64> {
+    let answer = world.cluster.client(master).get::<Value>("/v1/config", "").await?;
     Ok(answer.revision.0)
 }

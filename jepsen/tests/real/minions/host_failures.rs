@@ -1,5 +1,5 @@
-//! A minion whose host is in trouble: its disk is full or read-only, a directory has vanished, its
-//! name comes late.
+//! A minion on a faulty host: the disk is full or read-only, a directory has vanished, or the host
+//! name is set late.
 
 use crate::support::namespace;
 use crate::support::shell::Shell;
@@ -17,6 +17,8 @@ async fn a_minion_with_a_full_disk_says_so_and_is_helped_by_a_job() -> anyhow::R
 
     let mut world = World::up(1, 1).await?;
     let shell = Shell::of(&world)?;
+
+    // Move the minion's data directory to a small file system.
     let fleet = &mut world.cluster.fleet;
     let data = fleet.minions[0].data().display().to_string();
     fleet.minions[0].process.take().context("it runs")?.kill();
@@ -25,19 +27,24 @@ async fn a_minion_with_a_full_disk_says_so_and_is_helped_by_a_job() -> anyhow::R
          cp -a $LAB/kept/. {data}"
     ))?;
     fleet.start_minion(0)?;
-    let is_well = "salt minion-1 test.ping && ! saltern minion show minion-1 | grep trouble";
-    let is_ill = |words: &str| {
+
+    // `wait_for_trouble` waits until the minion reports a problem. `break_disk` waits until the
+    // minion is healthy, then runs a command in its data directory.
+    let is_healthy = "salt minion-1 test.ping && ! saltern minion show minion-1 | grep trouble";
+    let wait_for_trouble = |message: &str| {
         shell.until(&format!(
-            "salt minion-1 test.ping && saltern minion show minion-1 | grep '{words}'"
+            "salt minion-1 test.ping && saltern minion show minion-1 | grep '{message}'"
         ))
     };
-    let fill = |how: &str| {
-        shell.until(is_well).and_then(|_| shell.run(&format!("cd {data} && {how}; true")))
+    let break_disk = |command: &str| {
+        shell.until(is_healthy).and_then(|_| shell.run(&format!("cd {data} && {command}; true")))
     };
 
-    for how in ["head -c 4M /dev/zero > fill", "touch fill{1..200}"] {
-        fill(how)?;
-        is_ill("run on its reserve")?;
+    // With no blocks or no inodes left, the minion reports the problem. It still runs jobs on its
+    // reserved space, so a job can free the disk.
+    for command in ["head -c 4M /dev/zero > fill", "touch fill{1..200}"] {
+        break_disk(command)?;
+        wait_for_trouble("run on its reserve")?;
         shell.says("saltern doctor --no-local", 1, &["minions of minion-1", "left on device"])?;
         shell.says(&format!("salt minion-1 cmd.run 'ls {data}'"), 0, &["fill"])?;
         shell.says(
@@ -47,8 +54,9 @@ async fn a_minion_with_a_full_disk_says_so_and_is_helped_by_a_job() -> anyhow::R
         )?;
     }
 
-    // A result that is too long for the reserve waits, with the reason, and is not lost.
-    fill("head -c 4M /dev/zero > fill")?;
+    // A result that is too large for the reserved space waits, with a reported reason, and is not
+    // lost.
+    break_disk("head -c 4M /dev/zero > fill")?;
     let jid = shell.start("minion-1 cmd.run 'seq 1 100000'")?;
     shell.until(&format!(
         "saltern job why {jid} | grep 'delivered, its data directory .* cannot be written'"
@@ -56,12 +64,14 @@ async fn a_minion_with_a_full_disk_says_so_and_is_helped_by_a_job() -> anyhow::R
     shell.run(&format!("salt minion-1 cmd.run 'rm {data}/fill'"))?;
     shell.until(&format!("salt-run jobs.exit_success {jid} | grep True"))?;
 
-    fill(&format!("mount --bind -o ro {data} {data}"))?;
-    is_ill("Read-only file system")?;
+    // On a read-only disk, the minion refuses jobs.
+    break_disk(&format!("mount --bind -o ro {data} {data}"))?;
+    wait_for_trouble("Read-only file system")?;
     shell.says("salt minion-1 cmd.run true", 1, &["refused the job", "Read-only file system"])?;
     shell.run(&format!("umount -l {data}"))?;
 
-    fill("rm -r outbox jobs")?;
+    // The minion creates missing directories again.
+    break_disk("rm -r outbox jobs")?;
     shell.says("salt minion-1 cmd.run 'echo made anew'", 0, &["made anew"])?;
     shell.run(&format!("umount -l {data}"))?;
     Ok(())
@@ -83,6 +93,8 @@ async fn a_machine_keeps_its_id_when_its_host_name_is_late_and_localhost_is_none
     let data = fleet.minions[0].data().display().to_string();
     let config = fleet.minions[0].config().display().to_string();
     fleet.minions[0].process.take().context("it runs")?.kill();
+
+    // A new minion refuses to start with the id `localhost`, whether detected or configured.
     shell.run(&format!(
         "sed -i '/^id:/d' {config} && rm -r {data} && hostname localhost.localdomain"
     ))?;
@@ -97,6 +109,7 @@ async fn a_machine_keeps_its_id_when_its_host_name_is_late_and_localhost_is_none
         &["localhost is the default name"],
     )?;
 
+    // A minion that has enrolled under its real host name keeps that id when the name is lost.
     shell.run("hostname App-01.example.com")?;
     fleet.start_minion(0)?;
     shell.until("saltern key accept app-01.example.com")?;

@@ -1,9 +1,9 @@
-//! kill -9 of a minion, of a supervisor or of both, at every step of a job, with masters within
-//! reach and without: the job runs once at most, and every master holds exactly one outcome of it,
-//! the same.
+//! Kills the minion's agent, a job's supervisor process, or both, at every step of a job, while the
+//! masters are reachable and while they are not. The job must run at most once, and all masters
+//! must hold the same single outcome.
 //!
-//! Each way to die has a minion of its own, and all die at the same time; a round repeats
-//! everything with other jobs. How often a job ran is counted on the disk.
+//! Each way of dying has a minion of its own, and all of them die at the same time. Each round
+//! repeats this with new jobs. A job counts its own runs in a file.
 
 use anyhow::{Context, ensure};
 use saltern_jepsen::real::faults::seen;
@@ -19,57 +19,61 @@ use saltern_wire::{JobId, decode};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// Who dies, and when.
+/// The process that dies, and the moment at which it dies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Way {
-    /// The agent, at a fault point.
+    /// The agent aborts at the named fault point.
     Agent(&'static str),
-    /// The supervisor, at a fault point.
+    /// The supervisor aborts at the named fault point.
     Supervisor(&'static str),
-    /// The agent, by its pid, while the job runs.
+    /// The test kills the agent while the job runs.
     AgentByPid,
-    /// The supervisor, by its pid, while the job runs.
+    /// The test kills the supervisor while the job runs.
     SupervisorByPid,
-    /// Both, and what they started.
+    /// The test kills the agent, the supervisor and their child processes while the job runs.
     BothByPid,
 }
 
-/// A way to die, what may become of its job, and how often it may have run.
+/// A test case: one way of dying, with the results that are acceptable for the job.
 struct Death {
     way: Way,
+    /// The acceptable final states of the job.
     outcomes: &'static [Progress],
+    /// The acceptable numbers of times that the job's command has run.
     runs: &'static [usize],
 }
 
-const fn death(way: Way, outcomes: &'static [Progress], runs: &'static [usize]) -> Death {
-    Death { way, outcomes, runs }
+const fn death(mode: Way, outcomes: &'static [Progress], runs: &'static [usize]) -> Death {
+    Death { way: mode, outcomes, runs }
 }
 
+/// All test cases, in the order of a job's steps. Each case uses the minion with the same index.
 const DEATHS: [Death; 13] = [
-    // Between journal and start.
+    // Between the journal entry and the start of the job.
     death(Way::Agent("journal.append.after"), &[Interrupted], &[0]),
     death(Way::Agent("job.start.before"), &[Interrupted], &[0]),
-    // Between start and result. The supervisor may have had its work from the dying agent, or not.
+    // Between the start and the result. The dying agent may or may not have handed the job to the
+    // supervisor.
     death(Way::Agent("job.start.after"), &[Returned, Interrupted], &[0, 1]),
     death(Way::Agent("job.accept.after"), &[Returned], &[1]),
     death(Way::Supervisor("job.run.before"), &[Interrupted], &[0]),
     death(Way::AgentByPid, &[Returned], &[1]),
     death(Way::SupervisorByPid, &[Interrupted], &[1]),
     death(Way::BothByPid, &[Interrupted], &[1]),
-    // Between result and outbox.
+    // Between the result and its storage in the outbox.
     death(Way::Supervisor("job.run.after"), &[Interrupted], &[1]),
     death(Way::Supervisor("outbox.rename.before"), &[Interrupted], &[1]),
     death(Way::Supervisor("outbox.rename.after"), &[Returned], &[1]),
-    // Between outbox and commit, and after it.
+    // Between the outbox and the commit, and after the commit.
     death(Way::Agent("outbox.send.before"), &[Returned], &[1]),
     death(Way::Agent("outbox.remove.before"), &[Returned], &[1]),
 ];
 
-/// A job that is to be killed by pid runs until this file stands among the marks, or the marks are
-/// gone.
+/// The name of the file that ends a round's long-running jobs. A job whose processes the test kills
+/// by pid runs until this file exists in the round's directory, or that directory is gone.
 const ALL_KILLED: &str = "all-killed";
 
-/// A round: whether the masters are within reach while the minions are down.
+/// For each round, whether the masters are reachable when the killed minions restart.
 const ROUNDS: [bool; 3] = [true, false, true];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -87,6 +91,8 @@ async fn after_any_kill_at_any_step_a_job_runs_once_at_most_and_has_one_outcome_
                 .with_context(|| format!("round {round}, {:?}", death.way))?;
         }
 
+        // Release the jobs that still run, and restart the dead minions. In some rounds the masters
+        // are frozen meanwhile.
         std::fs::write(marks.join(ALL_KILLED), "")?;
         if !reachable {
             world
@@ -104,7 +110,7 @@ async fn after_any_kill_at_any_step_a_job_runs_once_at_most_and_has_one_outcome_
         }
 
         if !reachable {
-            // Long enough for every minion to look at its data directory and to dial in vain.
+            // Wait long enough for every minion to read its data directory and fail to connect.
             tokio::time::sleep(Duration::from_millis(1_500)).await;
 
             world
@@ -119,6 +125,7 @@ async fn after_any_kill_at_any_step_a_job_runs_once_at_most_and_has_one_outcome_
             .await?;
     }
 
+    // No minion may have sent two different outcomes for one job.
     for minion in &world.cluster.fleet.minions {
         let log = std::fs::read_to_string(minion.dir.join("log"))?;
         ensure!(
@@ -131,7 +138,8 @@ async fn after_any_kill_at_any_step_a_job_runs_once_at_most_and_has_one_outcome_
     Ok(())
 }
 
-/// Arms every minion and gives each its job.
+/// Arms each minion's fault point, if its case has one, and submits one job for each minion. The
+/// jobs record their runs in the directory `marks`.
 async fn submit_all(world: &World, marks: &Path) -> anyhow::Result<Vec<Submitted>> {
     let mut submitted = Vec::new();
     let mut client = world.cluster.client_of(&[0, 1, 2]);
@@ -159,20 +167,22 @@ async fn submit_all(world: &World, marks: &Path) -> anyhow::Result<Vec<Submitted
     Ok(submitted)
 }
 
+/// Returns the file to which the job of minion `number` appends a line on each run.
 fn mark_of(marks: &Path, number: usize) -> PathBuf {
     marks.join(format!("minion-{number}"))
 }
 
-/// Waits until the victim has died, or kills it. A minion that is down afterwards has no process.
+/// Waits until the process of minion `number` has aborted at its fault point, or kills it once the
+/// job `jid` has started. If the agent is dead afterwards, the minion's `process` is `None`.
 async fn die(
     world: &mut World,
     number: usize,
-    way: Way,
+    mode: Way,
     jid: JobId,
     marks: &Path,
 ) -> anyhow::Result<()> {
     let minion = &mut world.cluster.fleet.minions[number];
-    match way {
+    match mode {
         Way::Agent(_) => {
             let process = &mut minion.process;
             until(|| process.as_mut().and_then(|process| process.ended()))
@@ -181,25 +191,28 @@ async fn die(
             *process = None;
         }
         Way::Supervisor(point) => {
+            // The log spans all rounds, so wait for one abort more than was counted before. A file
+            // carries that count from round to round.
             let log = minion.dir.join("log");
-            let times = |text: String| seen(&text, point);
-            let before = marks.join("..").join(format!("seen-{number}"));
-            let known = std::fs::read_to_string(&before)
+            let count_file = marks.join("..").join(format!("seen-{number}"));
+            let earlier_aborts = std::fs::read_to_string(&count_file)
                 .ok()
                 .and_then(|text| text.parse().ok())
                 .unwrap_or(0);
-            let died = until(|| {
-                std::fs::read_to_string(&log).ok().map(times).filter(|seen| *seen > known)
+            let aborts = until(|| {
+                let aborts = seen(&std::fs::read_to_string(&log).ok()?, point);
+                (aborts > earlier_aborts).then_some(aborts)
             })
             .await;
-            std::fs::write(&before, died.context("the supervisor did not die")?.to_string())?;
+            std::fs::write(&count_file, aborts.context("the supervisor did not die")?.to_string())?;
         }
         Way::AgentByPid | Way::SupervisorByPid | Way::BothByPid => {
             let mark = mark_of(marks, number);
             until(|| mark.exists().then_some(())).await.context("the job did not start")?;
 
+            // The job's `.started` file holds the pid of its supervisor.
             let started = minion.data().join("jobs").join(format!("{jid}.started"));
-            match way {
+            match mode {
                 Way::SupervisorByPid => {
                     let work: Work = decode(&std::fs::read(started)?)?;
                     let pid = i32::try_from(work.pid).ok().and_then(rustix::process::Pid::from_raw);
@@ -222,20 +235,21 @@ async fn die(
     Ok(())
 }
 
-async fn until<T>(mut wanted: impl FnMut() -> Option<T>) -> Option<T> {
-    let look = async {
+/// Polls `probe` until it returns a value. Returns `None` if `SETTLE` elapses first.
+async fn until<T>(mut probe: impl FnMut() -> Option<T>) -> Option<T> {
+    let poll = async {
         loop {
-            if let Some(found) = wanted() {
+            if let Some(found) = probe() {
                 return found;
             }
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
-    tokio::time::timeout(SETTLE, look).await.ok()
+    tokio::time::timeout(SETTLE, poll).await.ok()
 }
 
-/// Every job is settled on every master, with the same one outcome, and ran as often as it may
-/// have.
+/// Checks that each job has the same single outcome on every master, and that the outcome and the
+/// number of runs are acceptable for its test case.
 async fn check(
     world: &World,
     submitted: &[Submitted],
@@ -245,8 +259,8 @@ async fn check(
     for ((number, death), job) in DEATHS.iter().enumerate().zip(submitted) {
         let context = format!("{context}, {:?}", death.way);
         let mut first = None;
-        for asked in 0..3 {
-            let mut client = world.cluster.client(asked);
+        for master in 0..3 {
+            let mut client = world.cluster.client(master);
             let view = jobs::wait(&mut client, job.jid, SETTLE).await?;
             ensure!(
                 view.summary.state == JobState::Done,

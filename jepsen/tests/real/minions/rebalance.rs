@@ -1,9 +1,9 @@
-//! A fourth master joins three that work, and about a quarter of the fleet comes to work through it
-//! by itself, while one job after the other runs on every minion: none of their returns is lost,
-//! and none comes twice.
+//! A fourth master joins a working cluster of three, and about a quarter of the minions move to it
+//! by themselves. Jobs run on every minion throughout, and no return may be lost or duplicated.
 //!
-//! The minions are a swarm, which counts by itself how often each job began on each minion. They
-//! are told of three masters; of the fourth one they hear from the master list.
+//! The minions are simulated in one process, the swarm, which counts how often each job started on
+//! each minion. They are configured with three masters and learn of the fourth from the master
+//! list.
 
 use anyhow::{Context, ensure};
 use saltern_jepsen::real::{CALM, SETTLE, World, faults, said, swarm};
@@ -13,24 +13,27 @@ use saltern_pubsub::clock::SystemClock;
 use saltern_wire::io::Clock;
 use std::time::Duration;
 
-/// Minions: a quarter of them is fifteen.
+/// The number of minions. A quarter of them is 15.
 const MINIONS: usize = 60;
 
-/// The part that comes falls with the minions' names and the masters' addresses, which differ from
-/// run to run. Fewer or more than these come about once in a hundred thousand runs.
+/// The acceptable number of minions that move to the new master. The number depends on the minions'
+/// names and the masters' addresses, which differ between runs. It falls outside this range about
+/// once in 100,000 runs.
 const PART: std::ops::RangeInclusive<usize> = 3..=31;
 
-/// Pause between two jobs.
+/// The pause between two jobs.
 const JOB_EVERY: Duration = Duration::from_millis(500);
 
-/// No minion moved for so many jobs: it is over. A master calls its minions home ten times a
-/// second.
+/// The number of consecutive jobs without a move after which rebalancing counts as finished. A
+/// master calls minions that prefer it ten times a second, so this is ample.
 const STILL_JOBS: usize = 6;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn about_a_quarter_of_the_minions_come_to_a_master_that_joins_and_nothing_is_lost_or_doubled()
 -> anyhow::Result<()> {
     let mut world = three_of_four().await?;
+
+    // Hide the fourth master while the swarm is configured, so that the minions know only three.
     let fourth = world.cluster.fleet.masters.pop().context("four are laid out")?;
     let name = fourth.name.clone();
     world.cluster.wait_for_voters(3).await?;
@@ -47,44 +50,48 @@ async fn about_a_quarter_of_the_minions_come_to_a_master_that_joins_and_nothing_
     world.start_master(3)?;
     let mut client = world.cluster.client_of(&[0, 1, 2]);
 
+    // Run jobs until the number of minions at the new master stops changing.
     let mut jids = Vec::new();
-    let mut here = 0;
-    let mut still = 0;
-    while still < STILL_JOBS {
+    let mut moved = 0;
+    let mut quiet_jobs = 0;
+    while quiet_jobs < STILL_JOBS {
         let sleep = jobs::for_all("test.sleep", &[serde_json::json!(0.2)]);
         jids.push(jobs::submit(&mut client, &sleep).await?.jid);
         tokio::time::sleep(JOB_EVERY).await;
         let figures = swarm.figures().await?;
-        let now = figures.masters.get(&name).copied().unwrap_or_default();
+        let moved_now = figures.masters.get(&name).copied().unwrap_or_default();
 
-        // Before the first one came there is nothing that could be over.
-        still = if now == here && now >= *PART.start() { still + 1 } else { 0 };
-        here = now;
+        // Quiet jobs count only after the first minions have moved.
+        quiet_jobs =
+            if moved_now == moved && moved_now >= *PART.start() { quiet_jobs + 1 } else { 0 };
+        moved = moved_now;
         ensure!(
             clock.monotonic() < 2 * SETTLE,
-            "{now} of {MINIONS} minions came to {name}: {figures:?}"
+            "{moved_now} of {MINIONS} minions came to {name}: {figures:?}"
         );
     }
 
     println!(
-        "{here} of {MINIONS} minions work through {name}, {:.1} s after its start",
+        "{moved} of {MINIONS} minions work through {name}, {:.1} s after its start",
         clock.monotonic().as_secs_f64()
     );
-    ensure!(PART.contains(&here), "{here} of {MINIONS} minions are no quarter");
-    let called = world.figure(3, "saltern_minion_moves_total{reason=\"failback\"}")?;
+    ensure!(PART.contains(&moved), "{moved} of {MINIONS} minions are no quarter");
+    let failbacks = world.figure(3, "saltern_minion_moves_total{reason=\"failback\"}")?;
 
-    // A minion may have come because its master was lost to it: that happens on a busy machine.
-    ensure!(called > 0.0, "{here} minions came to {name}, and it called none of them");
+    // On a busy machine some minions move because they lost their master, so require only that some
+    // moved by failback.
+    ensure!(failbacks > 0.0, "{moved} minions came to {name}, and it called none of them");
 
+    // Every job has all its returns, on an old master and on the new one, and started only once.
     for jid in &jids {
         let views = [
             jobs::wait(&mut world.cluster.client(0), *jid, SETTLE).await?,
             jobs::wait(&mut world.cluster.client(3), *jid, SETTLE).await?,
         ];
         for view in &views {
-            let whole = view.returns.len() == MINIONS
+            let complete = view.returns.len() == MINIONS
                 && view.returns.values().all(|returned| returned.success);
-            ensure!(whole, "{jid}: {:?}", view.missing.iter().take(3).collect::<Vec<_>>());
+            ensure!(complete, "{jid}: {:?}", view.missing.iter().take(3).collect::<Vec<_>>());
         }
         ensure!(views[0].returns == views[1].returns, "{jid}: two masters hold different returns");
     }
@@ -104,7 +111,7 @@ async fn about_a_quarter_of_the_minions_come_to_a_master_that_joins_and_nothing_
     Ok(())
 }
 
-/// Four masters are laid out, and three of them run.
+/// Prepares the directories of four masters, and starts a cluster with three of them.
 async fn three_of_four() -> anyhow::Result<World> {
     let dir = tempfile::Builder::new().prefix("saltern-test-").tempdir()?;
     let plan = Plan {

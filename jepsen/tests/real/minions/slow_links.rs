@@ -35,7 +35,7 @@ async fn at_128_kbit_a_download_costs_no_session() -> anyhow::Result<()> {
 
     let testbed = slow_testbed().await?;
 
-    // This takes longer than the minion waits for a pong or a keepalive.
+    // The download takes longer than the minion waits for a pong or a keepalive.
     let took = testbed.download(250_000).await?;
     println!("250 kB took {took:?}");
 
@@ -50,7 +50,8 @@ async fn at_128_kbit_a_large_return_costs_no_session() -> anyhow::Result<()> {
 
     let testbed = slow_testbed().await?;
 
-    // This takes longer than a call's deadline, and longer than a master lets a minion be silent.
+    // Sending the return takes longer than a call's deadline, and longer than a master allows a
+    // minion to be silent.
     let job = jobs::for_all("cmd.run", &["head -c 270000 /dev/urandom | base64 -w 0".into()]);
     let returned = testbed.run_job(job).await?;
 
@@ -66,7 +67,7 @@ async fn at_128_kbit_a_large_job_costs_no_session() -> anyhow::Result<()> {
 
     let testbed = slow_testbed().await?;
 
-    // This takes longer than the minion waits for a keepalive.
+    // Receiving the job takes longer than the minion waits for a keepalive.
     let mut job = jobs::for_all("cmd.run", &["wc -c".into()]);
     job.keywords.insert("stdin".into(), "x".repeat(220_000).into());
     let returned = testbed.run_job(job).await?;
@@ -107,7 +108,7 @@ async fn a_refused_algorithm_is_logged_once_and_reported_by_doctor() -> anyhow::
     let setting = "tcp_congestion: absent\n";
     let mut testbed = Testbed::start(2, setting, setting).await?;
 
-    // The minion works, with the default of its route.
+    // The minion still works, with the default algorithm of its route.
     assert_eq!(testbed.run_job(jobs::for_all("test.ping", &[])).await?, true);
     let algorithms = testbed.congestion_algorithms("minion-1")?;
     ensure!(
@@ -115,12 +116,14 @@ async fn a_refused_algorithm_is_logged_once_and_reported_by_doctor() -> anyhow::
         "{algorithms:?}"
     );
 
+    // Each process logs the refusal only once.
     let fleet = &testbed.cluster.fleet;
     for process in [&fleet.masters[0].process, &fleet.minions[0].process] {
         let log = process.as_ref().context("the process runs")?.said();
         assert_eq!(log.matches("the kernel refuses tcp_congestion absent").count(), 1, "{log}");
     }
 
+    // Masters and minions also report the refusal through the API.
     let of_masters = |status: &ClusterStatus| {
         status.members.iter().all(|master| master.congestion_refusal.is_some())
     };

@@ -1,6 +1,7 @@
-//! Minions that hold a standby session with another master: their master is killed or frozen in the
-//! middle of jobs, or an operator sends them elsewhere, and every one of them works again, with
-//! nothing lost and nothing started twice.
+//! Failover of minions that hold a standby session with a second master.
+//!
+//! While jobs run, the minions' master is killed or frozen, or an operator moves them. Every minion
+//! must work again afterwards, with no return lost and no job started twice.
 
 use anyhow::{Context, ensure};
 use saltern_jepsen::real::{SETTLE, Wish, World, assert_exact, said};
@@ -13,16 +14,16 @@ use saltern_wire::target::TargetKind;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Minions: three and more for each master, however their names fall.
+/// The number of minions: on average three for each master.
 const MINIONS: usize = 9;
 
-/// How long jobs run that are under way when something happens.
+/// The duration of each job, in seconds. The fault or move happens while a job runs.
 const JOB_SECONDS: f64 = 2.0;
 
-/// Jobs that are submitted while it happens.
+/// The number of jobs that are submitted right after the fault.
 const JOBS: usize = 4;
 
-/// A cluster whose minions look for their second session soon.
+/// Starts a test cluster whose minions open their standby session within half a second.
 async fn world() -> anyhow::Result<World> {
     let minion_extra = "standby_delay_ms_max: 500\n".into();
     World::of(Wish { masters: 3, minions: MINIONS, minion_extra, ..Wish::default() }).await
@@ -39,23 +40,27 @@ async fn minions_of_a_master_that_dies_or_freezes_in_the_middle_of_jobs_work_thr
     Ok(())
 }
 
-/// What happens to a master.
+/// A fault that the test applies to a master.
 #[derive(Debug, Clone, Copy)]
 enum Fault {
     Killed,
     Frozen,
 }
 
+/// Applies `fault` to one master while jobs run, and checks that its minions fail over and that
+/// every job runs exactly once. Brings the master back afterwards.
 async fn suffer(world: &mut World, fault: Fault) -> anyhow::Result<()> {
     let number = match fault {
         Fault::Killed => busiest(world).await?,
-        // The others have to find a leader before they can let a minion in.
+        // Freezing the leader is the hard case: the others must elect a new one before they can
+        // admit a minion.
         Fault::Frozen => world.leader(0).await?,
     };
     let others = others_of(number);
     let name = world.cluster.fleet.masters[number].name.clone();
 
-    // One that has just started hears within seconds where every minion is.
+    // Move three minions to the chosen master, so that it surely has some. First wait until all
+    // minions are listed, which takes a few seconds on a master that has just started.
     let known =
         |list: &MinionList| list.minions.iter().all(|view| view.presence == Presence::Connected);
     world.cluster.wait(others[0], "every minion to be known", "/v1/minions", known).await?;
@@ -64,7 +69,9 @@ async fn suffer(world: &mut World, fault: Fault) -> anyhow::Result<()> {
 
     world.wait_for_second_sessions(MINIONS).await?;
     let orphans = attached_to(world, number, others[0]).await?;
-    let promoted = came(world, &others, "lost")?;
+    let failovers = came(world, &others, "lost")?;
+
+    // Apply the fault while a job runs on every minion, then submit more jobs.
     let mut burst = world.burst(&format!("{fault:?}"), JOB_SECONDS)?;
     let mut client = world.cluster.client_of(&others);
     burst.submit(&mut client).await?;
@@ -79,39 +86,43 @@ async fn suffer(world: &mut World, fault: Fault) -> anyhow::Result<()> {
         submit(&mut burst, world, &others, &began).await?;
     }
 
+    // Every minion of the failed master must have moved to another one.
     let times = works_through_others(world, &burst, number, &began).await?;
-    let own: Vec<Duration> = times
+    let orphan_times: Vec<Duration> = times
         .iter()
         .filter(|(minion, _)| orphans.contains(minion))
         .map(|(_, time)| *time)
         .collect();
-    let slowest = own.iter().max().copied().unwrap_or_default();
+    let slowest = orphan_times.iter().max().copied().unwrap_or_default();
     println!(
         "{fault:?}: the last of {} minions answers through another master after {:.1} s",
-        own.len(),
+        orphan_times.len(),
         secs(slowest)
     );
-    let promoted = came(world, &others, "lost")? - promoted;
+    let failovers = came(world, &others, "lost")? - failovers;
     ensure!(
-        promoted >= orphans.len() as f64,
-        "only {promoted} of {} came for a lost master",
+        failovers >= orphans.len() as f64,
+        "only {failovers} of {} came for a lost master",
         orphans.len()
     );
 
+    // Bring the master back. If it was frozen, some minions must have learned of that from the
+    // other masters, before their own timeout.
     match fault {
         Fault::Killed => world.start_master(number)?,
         Fault::Frozen => {
-            let told = world.cluster.fleet.minions.iter().filter(|minion| {
+            let notified = world.cluster.fleet.minions.iter().filter(|minion| {
                 let log = std::fs::read_to_string(minion.dir.join("log")).unwrap_or_default();
                 log.contains("other masters report this master as down")
             });
-            let told = told.count();
-            println!("{told} minions were told by others");
-            ensure!(told > 0, "no minion was told: they all noticed by themselves");
+            let notified = notified.count();
+            println!("{notified} minions were told by others");
+            ensure!(notified > 0, "no minion was told: they all noticed by themselves");
             process_of(world, number)?.thaw();
         }
     }
 
+    // Every job ran exactly once on every minion.
     world.cluster.wait_for_serving(number, SETTLE).await?;
     let tally = world.settle(&burst, &[others[0], others[1], number]).await?;
     assert_exact(&tally, burst.submitted.len() * MINIONS, &format!("{fault:?}"));
@@ -137,15 +148,18 @@ async fn an_operator_sends_minions_elsewhere_in_the_middle_of_jobs_and_hears_who
     started(&burst).await?;
     let mut events = world.cluster.client(number).events("/v1/events", "", None).await?;
 
-    // All minions, those that are there already included.
-    let there = attached_to(&world, number, number).await?.len();
+    // Move all minions to one master, including those that are already there.
+    let already_there = attached_to(&world, number, number).await?.len();
     let output = world.saltern(&[0, 1, 2], &["minion", "move", "minion-*", "--to", &to])?;
     ensure!(output.status.code() == Some(0), "{}", said(&output));
 
-    let words = String::from_utf8_lossy(&output.stdout).into_owned();
+    let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
     ensure!(
-        words.starts_with(&format!("moved {} of {MINIONS} minions, {there} ", MINIONS - there)),
-        "{words}"
+        stdout.starts_with(&format!(
+            "moved {} of {MINIONS} minions, {already_there} ",
+            MINIONS - already_there
+        )),
+        "{stdout}"
     );
 
     let all_there = |list: &MinionList| {
@@ -153,10 +167,11 @@ async fn an_operator_sends_minions_elsewhere_in_the_middle_of_jobs_and_hears_who
             .iter()
             .all(|view| view.presence == Presence::Connected && view.master.as_ref() == Some(&to))
     };
-    for asked in 0..3 {
-        world.cluster.wait(asked, "all minions to be there", "/v1/minions", all_there).await?;
+    for observer in 0..3 {
+        world.cluster.wait(observer, "all minions to be there", "/v1/minions", all_there).await?;
     }
 
+    // The move is published as an event.
     let moved = async {
         loop {
             let event: serde_json::Value = serde_json::from_str(&events.next().await?.data)?;
@@ -169,8 +184,8 @@ async fn an_operator_sends_minions_elsewhere_in_the_middle_of_jobs_and_hears_who
     let event = tokio::time::timeout(SETTLE, moved).await??;
     ensure!(event["data"]["minions"][0]["to"] == to.as_str(), "{event}");
 
-    // Back, without a destination: each minion chooses one, and none stays. Repeating the request
-    // changes nothing.
+    // Move two minions without naming a destination. Each chooses another master, and neither
+    // stays.
     burst.submit(&mut world.cluster.client(0)).await?;
     let output = world.saltern(&[1], &["minion", "move", "minion-1", "minion-2"])?;
     ensure!(output.status.code() == Some(0), "{}", said(&output));
@@ -190,24 +205,28 @@ async fn an_operator_sends_minions_elsewhere_in_the_middle_of_jobs_and_hears_who
     assert_exact(&tally, burst.submitted.len() * MINIONS, "moved");
     ensure!(tally.interrupted == 0, "{} jobs were interrupted", tally.interrupted);
 
-    // One that is away stays, and it is said why.
+    // An offline minion is not moved, and the output gives the reason.
     world.cluster.fleet.minions[8].process.take().context("it runs")?.kill();
-    let away = |list: &MinionList| {
-        let gone = |view: &&saltern_wire::api::MinionView| view.id.as_str() == "minion-9";
-        list.minions.iter().find(gone).is_some_and(|view| view.presence == Presence::Disconnected)
+    let is_offline = |list: &MinionList| {
+        let is_minion_9 = |view: &&saltern_wire::api::MinionView| view.id.as_str() == "minion-9";
+        list.minions
+            .iter()
+            .find(is_minion_9)
+            .is_some_and(|view| view.presence == Presence::Disconnected)
     };
-    world.cluster.wait(others[0], "minion-9 to be away", "/v1/minions", away).await?;
+    world.cluster.wait(others[0], "minion-9 to be away", "/v1/minions", is_offline).await?;
     let output = world.saltern(&[others[0]], &["minion", "move", "minion-[39]", "--to", &third])?;
-    let words = String::from_utf8_lossy(&output.stdout).into_owned();
+    let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
     ensure!(output.status.code() == Some(1), "{}", said(&output));
-    ensure!(words.starts_with("moved 1 of 2 minions, 1 stayed\n"), "{words}");
-    ensure!(words.contains("minion-9: it is disconnected since "), "{words}");
+    ensure!(stdout.starts_with("moved 1 of 2 minions, 1 stayed\n"), "{stdout}");
+    ensure!(stdout.contains("minion-9: it is disconnected since "), "{stdout}");
 
     refused(&mut world, number, others).await?;
     columns(&mut world, others[0]).await
 }
 
-/// A master that cannot take minions is named, with what to do.
+/// Checks the error messages of `minion move` for a target that matches no minion, and for a
+/// destination that is unknown, draining or dead. Kills the master with index `number`.
 async fn refused(world: &mut World, number: usize, others: [usize; 2]) -> anyhow::Result<()> {
     let name = |world: &World, number: usize| world.cluster.fleet.masters[number].name.clone();
     let draining = name(world, others[1]);
@@ -215,9 +234,9 @@ async fn refused(world: &mut World, number: usize, others: [usize; 2]) -> anyhow
 
     let check = |world: &World, arguments: &[&str], code: i32, parts: &[&str]| {
         let output = world.saltern(&[others[0]], arguments)?;
-        let words = String::from_utf8_lossy(&output.stderr).into_owned();
+        let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
         ensure!(output.status.code() == Some(code), "{arguments:?}: {}", said(&output));
-        ensure!(parts.iter().all(|part| words.contains(part)), "{arguments:?}: {words}");
+        ensure!(parts.iter().all(|part| stderr.contains(part)), "{arguments:?}: {stderr}");
         Ok(())
     };
 
@@ -230,6 +249,8 @@ async fn refused(world: &mut World, number: usize, others: [usize; 2]) -> anyhow
 
     let known = ["there is no master \"m9\"", &draining, &dead];
     check(world, &["minion", "move", "minion-1", "--to", "m9"], 1, &known)?;
+
+    // A draining master is refused as the destination.
     let output = world.saltern(&[others[0]], &["cluster", "drain", &draining, "--yes"])?;
     ensure!(output.status.code() == Some(0), "{}", said(&output));
 
@@ -239,10 +260,11 @@ async fn refused(world: &mut World, number: usize, others: [usize; 2]) -> anyhow
     let output = world.saltern(&[others[0]], &["cluster", "undrain", &draining, "--yes"])?;
     ensure!(output.status.code() == Some(0), "{}", said(&output));
 
+    // So is a dead master.
     world.kill_master(number)?;
     let down = format!("master {dead} does not answer");
     let is_down = |status: &ClusterStatus| {
-        status.members.iter().any(|one| one.name == dead && !one.reachable)
+        status.members.iter().any(|member| member.name == dead && !member.reachable)
     };
     world
         .cluster
@@ -251,32 +273,33 @@ async fn refused(world: &mut World, number: usize, others: [usize; 2]) -> anyhow
     check(world, &["minion", "move", "minion-1", "--to", &dead], 1, &[&down, "leave --to away"])
 }
 
-/// A list says where, since when, how far, which version and which job was the last.
-async fn columns(world: &mut World, asked: usize) -> anyhow::Result<()> {
+/// Checks that `saltern minion list` shows each minion's master, connection time, round trip,
+/// version and last job. Expects one minion and one master to be down.
+async fn columns(world: &mut World, master: usize) -> anyhow::Result<()> {
     let ping = jobs::job(TargetKind::Glob, "minion-[1-8]", "test.ping", &[]);
-    let jid = jobs::run(&mut world.cluster.client(asked), &ping, SETTLE).await?.summary.jid;
+    let jid = jobs::run(&mut world.cluster.client(master), &ping, SETTLE).await?.summary.jid;
     let measured = |list: &MinionList| {
         let connected: Vec<_> =
             list.minions.iter().filter(|view| view.presence == Presence::Connected).collect();
-        let whole = list.masters_heard == 2 && connected.len() == MINIONS - 1;
-        whole
+        let complete = list.masters_heard == 2 && connected.len() == MINIONS - 1;
+        complete
             && connected.iter().all(|view| {
                 view.round_trip_us.is_some() && view.last_job == Some(jid) && view.version.is_some()
             })
     };
 
-    world.cluster.wait(asked, "every round trip to be known", "/v1/minions", measured).await?;
-    let output = world.saltern(&[asked], &["minion", "list", "-o", "table"])?;
-    let words = String::from_utf8_lossy(&output.stdout).into_owned();
+    world.cluster.wait(master, "every round trip to be known", "/v1/minions", measured).await?;
+    let output = world.saltern(&[master], &["minion", "list", "-o", "table"])?;
+    let table = String::from_utf8_lossy(&output.stdout).into_owned();
     let heading = ["MINION", "PRESENCE", "MASTER", "SINCE", "ROUND TRIP", "VERSION", "LAST JOB"];
     ensure!(
-        heading.iter().all(|word| words.lines().next().is_some_and(|line| line.contains(word))),
-        "{words}"
+        heading.iter().all(|word| table.lines().next().is_some_and(|line| line.contains(word))),
+        "{table}"
     );
-    ensure!(words.contains(" ms ") && words.contains(&jid.to_string()), "{words}");
+    ensure!(table.contains(" ms ") && table.contains(&jid.to_string()), "{table}");
 
     let coverage = format!("connected {} of {MINIONS} (2/3 masters)", MINIONS - 1);
-    ensure!(words.contains(&coverage), "{words}");
+    ensure!(table.contains(&coverage), "{table}");
     Ok(())
 }
 
@@ -284,6 +307,7 @@ fn secs(time: Duration) -> f64 {
     time.as_secs_f64()
 }
 
+/// Returns the indexes of the two masters other than `number`.
 fn others_of(number: usize) -> [usize; 2] {
     [(number + 1) % 3, (number + 2) % 3]
 }
@@ -295,10 +319,10 @@ fn process_of(
     world.cluster.fleet.masters[number].process.as_ref().context("it runs")
 }
 
-/// Minions that work through master `number`, as master `asked` sees it.
-async fn attached_to(world: &World, number: usize, asked: usize) -> anyhow::Result<Vec<String>> {
+/// Returns the ids of the minions attached to master `number`, according to master `observer`.
+async fn attached_to(world: &World, number: usize, observer: usize) -> anyhow::Result<Vec<String>> {
     let name = &world.cluster.fleet.masters[number].name;
-    let list = world.cluster.client(asked).get::<MinionList>("/v1/minions", "").await?.value;
+    let list = world.cluster.client(observer).get::<MinionList>("/v1/minions", "").await?.value;
     let here = list.minions.into_iter().filter(|view| view.presence == Presence::Connected);
     Ok(here
         .filter(|view| view.master.as_ref() == Some(name))
@@ -306,7 +330,7 @@ async fn attached_to(world: &World, number: usize, asked: usize) -> anyhow::Resu
         .collect())
 }
 
-/// The master with the most minions.
+/// Returns the index of the master with the most minions.
 async fn busiest(world: &World) -> anyhow::Result<usize> {
     let mut counts = Vec::new();
     for number in 0..3 {
@@ -315,24 +339,25 @@ async fn busiest(world: &World) -> anyhow::Result<usize> {
     counts.into_iter().max().map(|(_, number)| number).context("three masters")
 }
 
-/// How many minions came to these masters from another one for this reason.
+/// Returns how many minions have moved to these masters for `reason`, according to their metrics.
 fn came(world: &World, masters: &[usize], reason: &str) -> anyhow::Result<f64> {
     let name = format!("saltern_minion_moves_total{{reason=\"{reason}\"}}");
     masters.iter().map(|master| world.figure(*master, &name)).sum()
 }
 
-/// Waits until the last job of a burst runs on every minion.
+/// Waits until every minion has started the newest job of the burst.
 async fn started(burst: &Burst) -> anyhow::Result<()> {
     let last = burst.submitted.len() - 1;
-    let look = async {
+    let poll = async {
         while burst.starts().keys().filter(|(number, _)| *number == last).count() < MINIONS {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
-    tokio::time::timeout(SETTLE, look).await.context("the job did not start everywhere")
+    tokio::time::timeout(SETTLE, poll).await.context("the job did not start everywhere")
 }
 
-/// Submits a job, as often as it takes: the leader may have been the one that was hit.
+/// Submits one job of the burst at the masters `through`. Retries until `SETTLE` has passed on the
+/// clock `began`, because the failed master may have been the leader.
 async fn submit(
     burst: &mut Burst,
     world: &World,
@@ -346,8 +371,9 @@ async fn submit(
     Ok(())
 }
 
-/// When each minion had begun the last job that was submitted, which reached it through another
-/// master than the one that was hit; counted from `began`.
+/// Waits until every minion has started the newest job of the burst, and checks that no return came
+/// through the failed master `gone`. Returns, by minion id, the time on the clock `began` at which
+/// the start was seen.
 async fn works_through_others(
     world: &World,
     burst: &Burst,
@@ -371,7 +397,7 @@ async fn works_through_others(
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 
-    // What they do with it comes back through others, too.
+    // The returns must also arrive through the other masters.
     let name = &world.cluster.fleet.masters[gone].name;
 
     let view = jobs::wait(

@@ -1,9 +1,9 @@
-//! Three hundred minions change masters without a loss: every job of a burst is answered by all of
-//! them, once, although the master with the most of them is killed in the middle.
+//! Failover of 300 minions. Every minion must return every job of a burst exactly once, although
+//! the master with the most minions is killed halfway through. Finally all masters are killed and
+//! restarted at once.
 //!
-//! The minions are a swarm (`saltern-swarm`): real sessions, keys and journals in one process. It
-//! counts by itself how often each job began on each minion. At last all masters die and start
-//! again at once.
+//! The minions are a swarm (`saltern-swarm`): real sessions, keys and journals in one process. The
+//! swarm counts how often each job started on each minion.
 
 use anyhow::{Context, ensure};
 use saltern_jepsen::real::{SETTLE, Wish, World};
@@ -14,14 +14,16 @@ use saltern_wire::api::JobView;
 use saltern_wire::io::Clock;
 use std::time::Duration;
 
-/// Minions: enough for storms, few enough for two cores that build at the same time.
+/// The number of minions: enough for a reconnection storm, and few enough for two cores that are
+/// also compiling.
 const MINIONS: usize = 300;
 
-/// Pings that may each bring an election although every heartbeat was answered in time. A busy
-/// machine does that once.
+/// The number of attempts at pinging all minions without an unexplained election, which is one that
+/// occurs although all heartbeats were on time. A busy machine may cause one such election.
 const RESTLESS_MAX: usize = 3;
 
-/// Journalled jobs of the burst. Each runs for a while, so that some run while the master dies.
+/// The number of jobs in the burst. They are of a kind that minions record in their journal, and
+/// take long enough that some are running when the master dies.
 const JOBS: usize = 6;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -37,6 +39,7 @@ async fn three_hundred_minions_change_masters_and_nothing_is_lost_or_doubled() -
     steps.end("every minion has a standby session");
     let attempts = figures.attempts;
 
+    // Choose the master with the most minions, and kill it in the middle of a burst of jobs.
     let (name, orphans) =
         figures.masters.iter().max_by_key(|(_, count)| **count).context("attached somewhere")?;
     let number = world
@@ -50,19 +53,19 @@ async fn three_hundred_minions_change_masters_and_nothing_is_lost_or_doubled() -
     let survivors: Vec<usize> = (0..3).filter(|other| *other != number).collect();
     let mut client = world.cluster.client_of(&survivors);
     let mut jids = Vec::new();
-    let mut killed = None;
+    let mut killed_at_us = None;
     swarm.events();
 
     for job in 0..JOBS {
         if job == JOBS / 2 {
-            killed = Some(steps.clock.wall_unix_micros());
+            killed_at_us = Some(steps.clock.wall_unix_micros());
             world.kill_master(number)?;
         }
         let sleep = jobs::for_all("test.sleep", &[serde_json::json!(0.3)]);
         jids.push(jobs::submit(&mut client, &sleep).await?.jid);
     }
 
-    let killed = killed.context("it was killed")?;
+    let killed_at_us = killed_at_us.context("it was killed")?;
     let moved = |figures: &saltern_wire::testing::swarm::Figures| {
         figures.ready == MINIONS && !figures.masters.contains_key(name)
     };
@@ -70,35 +73,38 @@ async fn three_hundred_minions_change_masters_and_nothing_is_lost_or_doubled() -
     steps
         .end("a master is killed in the middle of jobs, and every minion works through a survivor");
 
-    // The count covers all minions, and on a busy machine it is not only those of the dead master
-    // that dial again. More than one attempt for each minion would be a storm.
+    // The count of connection attempts covers all minions, because on a busy machine those of other
+    // masters may reconnect too. More than one attempt per minion would be a storm.
     let attempts = swarm.figures().await?.attempts - attempts;
     ensure!(
         attempts <= MINIONS as u64,
         "{attempts} attempts after {orphans} minions lost their master"
     );
 
-    let mut gaps: Vec<u64> = swarm
+    // Print how long the minions took to work again.
+    let mut reconnect_times: Vec<u64> = swarm
         .events()
         .into_iter()
         .filter(|event| event.master.is_some())
         .map(|event| event.at_us)
         .collect();
-    gaps.retain(|at_us| *at_us >= killed);
-    gaps.sort_unstable();
-    let gap_ms = |part: usize| {
-        gaps.get(gaps.len().saturating_sub(1) * part / 100)
-            .map_or(0, |at_us| (at_us - killed) / 1000)
+    reconnect_times.retain(|at_us| *at_us >= killed_at_us);
+    reconnect_times.sort_unstable();
+    let percentile_ms = |percent: usize| {
+        reconnect_times
+            .get(reconnect_times.len().saturating_sub(1) * percent / 100)
+            .map_or(0, |at_us| (at_us - killed_at_us) / 1000)
     };
 
     println!(
         "{name}{led} killed with {orphans} minions: they work again after {} ms (half of them), \
          {} ms (nine in ten) and {} ms, {attempts} attempts",
-        gap_ms(50),
-        gap_ms(90),
-        gap_ms(100)
+        percentile_ms(50),
+        percentile_ms(90),
+        percentile_ms(100)
     );
 
+    // Both survivors hold the same complete returns, and no job started twice.
     for jid in &jids {
         let mut views = Vec::new();
         for survivor in &survivors {
@@ -134,7 +140,8 @@ async fn three_hundred_minions_change_masters_and_nothing_is_lost_or_doubled() -
     Ok(())
 }
 
-/// All masters die while a job runs on every minion, and start again at once.
+/// Kills and restarts all masters at once while a job runs on every minion, and checks that all
+/// minions reconnect and return that job.
 async fn restart_all(
     world: &mut World,
     swarm: &mut Swarm,
@@ -169,13 +176,14 @@ async fn restart_all(
     Ok(())
 }
 
+/// Returns whether every minion has returned the job successfully.
 fn is_whole(view: &JobView) -> bool {
     view.returns.len() == MINIONS
         && view.missing.is_empty()
         && view.returns.values().all(|returned| returned.success)
 }
 
-/// Starts the swarm and accepts its keys.
+/// Starts the swarm, accepts its keys, and waits until all simulated minions are ready.
 async fn attach(world: &mut World, steps: &mut Steps) -> anyhow::Result<Swarm> {
     let fleet = &world.cluster.fleet;
     let session = fleet.ports().session;
@@ -204,8 +212,8 @@ async fn attach(world: &mut World, steps: &mut Steps) -> anyhow::Result<Swarm> {
     Ok(swarm)
 }
 
-/// Every minion answers a ping, and the group does not notice: no election comes of it while
-/// heartbeats are in time.
+/// Pings all minions, and checks that this load causes no Raft election. An election is excused if
+/// a heartbeat was late or unanswered, which points to a busy machine.
 async fn ping(world: &World, steps: &mut Steps) -> anyhow::Result<()> {
     for _ in 0..RESTLESS_MAX {
         let before = Group::look(world)?;
@@ -236,36 +244,39 @@ async fn ping(world: &World, steps: &mut Steps) -> anyhow::Result<()> {
     )
 }
 
-/// How the masters' group fares.
+/// A sample of the masters' Raft metrics.
 struct Group {
+    /// The highest Raft term.
     term: f64,
-    /// Heartbeats that were not answered in time, since the masters' start.
+    /// The number of heartbeats that were not answered in time since the masters started.
     unanswered: f64,
-    /// The longest heartbeat of the last minute, and what it may take, in seconds.
+    /// The longest heartbeat round trip of the last minute, in seconds.
     longest: f64,
+    /// The time that a heartbeat may take, in seconds.
     limit: f64,
 }
 
 impl Group {
-    /// As all three masters tell it: who led before may follow now.
+    /// Reads and combines the metrics of all three masters, because the leader may have changed.
     fn look(world: &World) -> anyhow::Result<Self> {
-        let told = |name: &str| {
+        let values_of = |name: &str| {
             (0..3).map(|master| world.figure(master, name)).collect::<anyhow::Result<Vec<f64>>>()
         };
-        let most = |name: &str| anyhow::Ok(told(name)?.into_iter().fold(0.0, f64::max));
+        let max_of = |name: &str| anyhow::Ok(values_of(name)?.into_iter().fold(0.0, f64::max));
         Ok(Self {
-            term: most("saltern_raft_term")?,
-            unanswered: told("saltern_heartbeats_unanswered_total")?.into_iter().sum(),
-            longest: most("saltern_heartbeat_max_seconds")?,
-            limit: most("saltern_heartbeat_limit_seconds")?,
+            term: max_of("saltern_raft_term")?,
+            unanswered: values_of("saltern_heartbeats_unanswered_total")?.into_iter().sum(),
+            longest: max_of("saltern_heartbeat_max_seconds")?,
+            limit: max_of("saltern_heartbeat_limit_seconds")?,
         })
     }
 }
 
-/// Says how long each step took. Their bounds are far away, so that a busy machine fails none of
-/// them; the figures show what has become slow.
+/// A stopwatch that prints how long each step of the test took. The test's timeouts are generous
+/// enough for a busy machine, so only these times show that a step has become slow.
 struct Steps {
     clock: SystemClock,
+    /// The time on `clock` at which the current step began.
     began: Duration,
 }
 
@@ -275,7 +286,8 @@ impl Steps {
         Self { began: clock.monotonic(), clock }
     }
 
-    /// The step that began with the end of the one before is over.
+    /// Prints the duration of the current step with the description `what`, and starts the next
+    /// step.
     fn end(&mut self, what: &str) {
         let now = self.clock.monotonic();
         println!("{:6.2} s: {what}", now.saturating_sub(self.began).as_secs_f64());
@@ -283,13 +295,13 @@ impl Steps {
     }
 }
 
-/// A swarm does what it is told, and keeps its keys.
+/// Checks that the swarm obeys its control commands, and keeps its keys across a restart.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_swarm_storms_on_command() -> anyhow::Result<()> {
     const FEW: usize = 24;
     let world = World::masters_of(Wish { masters: 1, ..Wish::default() }).await?;
     let fleet = &world.cluster.fleet;
-    let wanted = SwarmPlan {
+    let plan = SwarmPlan {
         program: fleet.binaries().swarm.clone(),
         count: FEW,
         workers: Some(2),
@@ -300,11 +312,12 @@ async fn a_swarm_storms_on_command() -> anyhow::Result<()> {
         per_second: FEW,
     };
 
-    let mut swarm = Swarm::start(&wanted)?;
+    let mut swarm = Swarm::start(&plan)?;
     swarm.wait("every key to be pending", SETTLE, |figures| figures.pending == FEW).await?;
     world.cluster.accept_all(0).await?;
     swarm.wait("every minion to work", SETTLE, |figures| figures.ready == FEW).await?;
 
+    // `stop` and `start` take minions offline and back, without counting as lost sessions.
     ensure!(swarm.order("stop 50%").await?.minions == FEW / 2);
     swarm
         .wait("half of them to be away", SETTLE, |figures| {
@@ -317,19 +330,23 @@ async fn a_swarm_storms_on_command() -> anyhow::Result<()> {
         .await?;
     ensure!(swarm.figures().await?.lost == 0, "who was told to go was not lost");
 
+    // `cut` breaks sessions, and the minions reconnect.
     ensure!(swarm.order("cut 4").await?.minions == 4);
     swarm.wait("four sessions to be lost", SETTLE, |figures| figures.lost == 4).await?;
     swarm.wait("them to be back", SETTLE, |figures| figures.ready == FEW).await?;
 
+    // Frozen minions return a job only after `thaw`.
     ensure!(swarm.order("freeze 3").await?.minions == 3);
     let mut client = world.cluster.client(0);
     let marked =
         jobs::submit(&mut client, &jobs::for_all("test.echo", &[serde_json::json!("mark:frozen")]))
             .await?;
 
-    let mark = |done: saltern_wire::testing::swarm::Done| done.mark.map_or(0, |mark| mark.count);
+    let started_count = |done: saltern_wire::testing::swarm::Done| {
+        done.mark.map_or(0, |started_count| started_count.count)
+    };
     let ran = async {
-        while mark(swarm.order("mark frozen").await?) < FEW as u64 - 3 {
+        while started_count(swarm.order("mark frozen").await?) < FEW as u64 - 3 {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
         anyhow::Ok(())
@@ -347,8 +364,8 @@ async fn a_swarm_storms_on_command() -> anyhow::Result<()> {
     ensure!(error.contains("is no order"), "{error}");
     swarm.quit().await?;
 
-    // The same directory, the same keys: no minion has to be accepted again.
-    let mut swarm = Swarm::start(&wanted)?;
+    // A swarm on the same directory has the same keys, so no minion has to be accepted again.
+    let mut swarm = Swarm::start(&plan)?;
     let figures =
         swarm.wait("every minion to work again", SETTLE, |figures| figures.ready == FEW).await?;
     ensure!(figures.pending == 0);

@@ -1,6 +1,6 @@
-//! A cluster is attacked on all of its ports while its fleet works, and no minion notices.
+//! Attacks on all ports of a working cluster, which must not disturb the minions' jobs.
 //!
-//! The short form; `saltern-jepsen attack --seconds 300` is the long one.
+//! These tests are short. For a long run, use `saltern-jepsen attack --seconds 300`.
 
 use saltern_jepsen::attack::cost::entrances::Input;
 use saltern_jepsen::attack::report::GROWTH_KIB_MAX;
@@ -19,7 +19,7 @@ async fn whatever_strangers_do_the_fleets_jobs_complete() -> anyhow::Result<()> 
     println!("{report}");
     let mut faults = report.faults();
 
-    // Some attacks wait longer for their end than this run takes.
+    // Some attacks take longer to finish than this short run lasts, so ignore that they never did.
     faults.retain(|fault| !fault.contains("never struck"));
     assert_eq!(faults, Vec::<String>::new(), "the limit of memory is {GROWTH_KIB_MAX} KiB");
 
@@ -38,7 +38,10 @@ async fn the_most_expensive_pillar_ends_no_master_and_loses_no_job() -> anyhow::
     withstands(&[Input::Pillar]).await
 }
 
-/// Sends these kinds of `inputs` to masters with little memory, and fails unless everything held.
+/// Sends the most expensive inputs of the given kinds to masters with little memory, and asserts
+/// that the attack's report lists no fault, such as a crashed master or a lost job.
+///
+/// Fails if the attack cannot be run.
 pub async fn withstands(inputs: &'static [Input]) -> anyhow::Result<()> {
     let report = cost::run(inputs).await?;
     println!("{report}");
@@ -58,12 +61,15 @@ async fn a_minion_that_reports_the_id_of_another_is_matched_by_its_own() -> anyh
         stamp: MineStamp { incarnation: 1, counter: 1 },
     };
 
+    // The minion `rogue-0` claims `db-1` as its `id` grain, and stores two mine values. One of them
+    // is readable only by `db-1`.
     let lie = Call::Facts(Map::from_iter([("id".into(), "db-1".into())]));
     let reports =
         vec![report("open", 1.into()), report("private", restrict(2.into(), &by_id("db-1")))];
     let stored = rogues.call(testbed.targets[0], vec![lie, Call::MineReport(reports)]).await?;
     assert_eq!(stored, [Ok(Answer::Done), Ok(Answer::Done)]);
 
+    // The minion is matched only by its real id, and cannot read the restricted value.
     let mut counts = Vec::new();
     for (target, function) in
         [(by_id("rogue-0"), "open"), (by_id("db-1"), "open"), (Target::glob("*"), "private")]

@@ -1,5 +1,6 @@
-//! The shares of the CA's key: a listed master does not get the others', and a majority signs after
-//! masters or shares were lost.
+//! Tests of the CA's private key, which is split into shares among the masters. A member of the
+//! cluster cannot obtain the other masters' shares, and a majority can still sign after masters or
+//! shares were lost.
 
 use anyhow::{Context, ensure};
 use saltern_consensus::mesh::Mesh;
@@ -18,38 +19,43 @@ use saltern_wire::{LogicalTime, MasterId};
 use std::sync::Arc;
 use std::time::Duration;
 
+/// Loads the credentials from the data directory of the master with index `number`.
 fn credentials(world: &World, number: usize) -> anyhow::Result<Credentials> {
     Ok(Credentials::load(&SystemDisk, &world.cluster.fleet.masters[number].data())?)
 }
 
-/// Waits until the shares in force on the disks of these masters make up the CA's key.
+/// Waits until the current key shares on the disks of these masters combine to the CA's key.
+///
+/// Fails on timeout, or if the first master's credentials cannot be read.
 pub async fn wait_for_key(world: &World, masters: &[usize]) -> anyhow::Result<()> {
     let ca = credentials(world, 0)?.ca;
 
-    // A master erases its older share once the newer one is in force.
-    let only = |shares: &Keyring| {
+    // A master erases its older shares once the newest is in force, so use a share only when no
+    // older one is left.
+    let active_share = |shares: &Keyring| {
         shares
             .newest()
             .filter(|(newest, _)| (1..*newest).all(|old| shares.candidate(old).is_none()))
     };
     let share = |number: &usize| {
-        let held = credentials(world, *number).ok()?;
-        Some((held.master, Share::from_bytes(&only(&held.shares)?.1).ok()?))
+        let stored = credentials(world, *number).ok()?;
+        Some((stored.master, Share::from_bytes(&active_share(&stored.shares)?.1).ok()?))
     };
-    let key = || {
+    let combined_key = || {
         Some(Share::combine(&masters.iter().map(share).collect::<Option<Vec<_>>>()?).public_key())
     };
-    let whole = async {
-        while key() != Some(ca) {
+    let poll = async {
+        while combined_key() != Some(ca) {
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
     };
-    tokio::time::timeout(SETTLE, whole)
+    tokio::time::timeout(SETTLE, poll)
         .await
         .with_context(|| format!("the masters {masters:?} cannot sign"))
 }
 
-/// Takes a master out, which needs a signature of the others.
+/// Removes the master with index `number` from the cluster, which requires the other masters to
+/// sign a new master list.
 async fn remove(world: &mut World, number: usize) -> anyhow::Result<()> {
     world.cluster.wait_for_serving(0, SETTLE).await?;
     let removed = world.saltern(
@@ -60,7 +66,8 @@ async fn remove(world: &mut World, number: usize) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Forwards `command` to the leader with the key of `hostile`, in the name of master 1.
+/// Forwards `command` to the leader over the mesh, authenticated as the master `hostile` but
+/// claiming to come from master 1. Returns the result of applying the command.
 async fn forward(hostile: &Credentials, command: Command) -> anyhow::Result<Applied> {
     let mesh = Mesh::new(Arc::new(TlsMesh::of(hostile)?));
     mesh.learn(&hostile.master_list.peek()?);
@@ -74,7 +81,9 @@ async fn forward(hostile: &Credentials, command: Command) -> anyhow::Result<Appl
     });
 
     let request = Request::Propose { proposal, bulk: false, deadline_ms: 10_000 };
-    let taken = async {
+
+    // Try each master until one accepts the proposal as leader.
+    let accepted = async {
         loop {
             for master in mesh.listed() {
                 if let Ok(Response::Proposed(Ok(proposed))) =
@@ -87,7 +96,7 @@ async fn forward(hostile: &Credentials, command: Command) -> anyhow::Result<Appl
         }
     };
 
-    tokio::time::timeout(SETTLE, taken).await.context("no master leads")
+    tokio::time::timeout(SETTLE, accepted).await.context("no master leads")
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -95,6 +104,9 @@ async fn a_hostile_follower_is_not_dealt_the_key_and_is_audited_under_its_own_nu
 -> anyhow::Result<()> {
     let mut world = World::up(3, 0).await?;
     let hostile = credentials(&world, 2)?;
+
+    // Build two commands that would give the hostile master the CA's key: one makes it the only
+    // holder of a share, and one replaces the CA. Both must be refused.
     let share = SecretCommand::Share {
         dealers: vec![MasterId(1), hostile.master],
         holders: vec![hostile.master],
@@ -116,12 +128,13 @@ async fn a_hostile_follower_is_not_dealt_the_key_and_is_audited_under_its_own_nu
         ensure!(refused.to_string().contains("from no other master"), "{refused}");
     }
 
+    // An ordinary command is applied, but audited under the real sender's id.
     let set = SettingsCommand::Set { name: "job_ttl_ms".into(), value: 4321.into() };
     forward(&hostile, Command::Settings(set)).await??;
     let path = format!("/v1/audit?via={}", hostile.master);
-    let noted =
+    let is_audited =
         |page: &AuditPage| page.entries.iter().any(|entry| entry.target == "job_ttl_ms = 4321");
-    world.cluster.wait(0, "the setting to be audited", &path, noted).await?;
+    world.cluster.wait(0, "the setting to be audited", &path, is_audited).await?;
     Ok(())
 }
 

@@ -1,5 +1,7 @@
-//! A thief who uses the copied disk of a master while that master is still listed. After the
-//! removal, nothing that the thief knew or sent opens or signs anything, and the cluster works.
+//! Attacks by a thief who uses a copy of a master's disk while that master is still a member.
+//!
+//! After the master is removed, nothing that the thief learned or sent may decrypt or sign
+//! anything, and the cluster must keep working.
 
 use crate::security::ca_key_shares::wait_for_key;
 use crate::support::shell::Shell;
@@ -32,33 +34,36 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-/// The master whose disk is copied.
+/// The index of the master whose disk is copied.
 const STOLEN: usize = 2;
 
-/// How long the thief waits for one answer.
+/// The time that the thief waits for one response.
 const ASK_WITHIN: Duration = Duration::from_secs(20);
 
 /// The secret of the join token that the thief makes for itself.
 const OWN_TOKEN: &str = "00112233445566778899aabbccddeeff";
 
-/// Speaks on the mesh with the credentials of a stolen disk, and keeps what it learns.
+/// An attacker that connects to the mesh (the links between masters) with the credentials from a
+/// stolen disk, and collects the secrets that it sees.
 struct Insider {
     credentials: Credentials,
     mesh: Arc<Mesh>,
-    /// Every state secret that it read, sent or was told.
+    /// Every state secret that the thief has read from the disk, sent or received.
     secrets: BTreeSet<[u8; 32]>,
 }
 
 impl Insider {
+    /// Creates a thief with the credentials of the master with index `number`.
     fn steal(world: &World, number: usize) -> Result<Self> {
         let credentials = load(world, number)?;
         let mesh = Mesh::new(Arc::new(TlsMesh::of(&credentials)?));
-        // The master that joined last knows all others.
+        // Take the addresses from the master that joined last, whose master list is complete.
         mesh.learn(&load(world, world.cluster.fleet.masters.len() - 1)?.master_list.peek()?);
         Ok(Self { secrets: [*credentials.state_secret].into(), credentials, mesh })
     }
 
-    /// Sends `request` to every master, and notes the secrets in the request and in the answers.
+    /// Sends `request` to every master, and records any state secret in the request or in the
+    /// responses.
     async fn tell_all(&mut self, request: &Request) {
         let mut answers = Vec::new();
         for master in self.mesh.listed() {
@@ -76,7 +81,8 @@ impl Insider {
         }
     }
 
-    /// Describes a machine of the thief, with the key that is made from `seed`.
+    /// Returns the join details and the key pair of a machine that the thief controls. The key is
+    /// derived from `seed`.
     fn machine(&self, name: &str, seed: u8) -> (Joiner, Identity) {
         let identity = Identity::from_seed([seed; 32]);
         let Credentials { endpoints, region, zone, .. } = &self.credentials;
@@ -91,8 +97,10 @@ impl Insider {
         (joiner, identity)
     }
 
-    /// Returns at least one request of every kind. They ask `leader` to lead. The rejoin comes
-    /// last, and succeeds if `as_master` is the stolen master.
+    /// Returns at least one hostile request of every kind that masters accept from each other.
+    ///
+    /// The hand-over request tries to make `leader` the leader. The last request tries to rejoin as
+    /// `as_master` with a machine of the thief, which succeeds if that is the stolen master.
     fn attacks(&self, leader: MasterId, as_master: MasterId) -> Result<Vec<Request>> {
         let Credentials { master, identity, master_list, shares, name, .. } = &self.credentials;
         let (in_force, _) = shares.newest().context("the disk has a share")?;
@@ -118,6 +126,8 @@ impl Insider {
             room: Default::default(),
         };
 
+        // The proposals create a join token, begin a join, and try to install the thief's own state
+        // secret. The other requests probe everything else.
         let mut requests = vec![
             propose(Command::Master(MasterCommand::Token {
                 secret_hash,
@@ -154,6 +164,7 @@ impl Insider {
             Request::HandOver { to: Some(leader) },
         ];
 
+        // Ask for parts of the CA's key, in the current sharing and in the next one.
         for number in [in_force, in_force + 1] {
             requests.extend([Request::FormShare { number }, Request::DealPart { number }]);
         }
@@ -168,23 +179,25 @@ impl Insider {
     }
 }
 
+/// Loads the credentials from the data directory of the master with index `number`.
 fn load(world: &World, number: usize) -> Result<Credentials> {
     Ok(Credentials::load(&SystemDisk, &world.cluster.fleet.masters[number].data())?)
 }
 
+/// Wraps `command` in a proposal that claims to come from master 1.
 fn propose(command: Command) -> Request {
     let proposal =
         Proposal { request: None, by: MasterId(1), stamp: LogicalTime::ZERO, command, actor: None };
     Request::Propose { proposal: Box::new(proposal), bulk: false, deadline_ms: 10_000 }
 }
 
-/// Asks a master to keep a secret of the thief's choice as number `epoch`.
+/// Builds a request that makes a master store a state secret of the thief's choice for `epoch`.
 fn plant(epoch: u8) -> Request {
     Request::KeepSecret { epoch: epoch.into(), secret: Hidden([epoch; 32].into()) }
 }
 
-/// Names the kind of a request. There is no wildcard, so that a new kind brings its author to
-/// [`Insider::attacks`].
+/// Returns the name of the request's variant. The match has no wildcard, so a new variant breaks
+/// the build, which is a reminder to add it to [`Thief::attacks`].
 fn kind(request: &Request) -> &'static str {
     match request {
         Request::Raft(_) => "Raft",
@@ -209,8 +222,8 @@ fn kind(request: &Request) -> &'static str {
     }
 }
 
-/// Checks that `requests` has every kind. Serde lists the variants of an enum when it meets an
-/// unknown one.
+/// Checks that `requests` contains every variant of `Request`. The list of variants is taken from
+/// serde's error message for an unknown variant.
 fn ensure_every_kind(requests: &[Request]) -> Result<()> {
     let error = serde_json::from_str::<Request>("\"?\"")
         .err()
@@ -222,7 +235,8 @@ fn ensure_every_kind(requests: &[Request]) -> Result<()> {
     Ok(())
 }
 
-/// Waits until the first two masters hold the wanted state secret, and returns it.
+/// Waits until no rotation of the state secret is pending and no master lacks the secret. Returns
+/// the secret from the first master's disk.
 async fn settled_secret(world: &World) -> Result<[u8; 32]> {
     eventually(async || {
         let view = world
@@ -237,14 +251,17 @@ async fn settled_secret(world: &World) -> Result<[u8; 32]> {
     .await
 }
 
-/// What the thief's master is just before it is removed.
+/// The role of the stolen master just before it is removed.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum LastRole {
+    /// The master is the Raft leader.
     Leader,
-    /// The thief has replaced it with a machine of its own, under the same name.
+    /// The thief has replaced the master with a machine of its own, under the same name.
     Replaced,
 }
 
+/// Lets a thief send every kind of request as a member, then removes the stolen master. Checks that
+/// the thief retains no access and that the cluster still works.
 async fn attack_and_remove(role: LastRole) -> Result<()> {
     let world = World::calm(3, 1).await?;
     wait_for_key(&world, &[0, 1, 2]).await?;
@@ -257,6 +274,7 @@ async fn attack_and_remove(role: LastRole) -> Result<()> {
            echo "length: {{ secret('db') | length }}" > $LAB/pillar/db.sls; saltern files push $LAB/pillar --pillar"#,
     )?;
 
+    // The thief attacks while the stolen master is still a member.
     let mut thief = Insider::steal(&world, STOLEN)?;
     let own = thief.credentials.master;
     let attacks = match role {
@@ -277,7 +295,7 @@ async fn attack_and_remove(role: LastRole) -> Result<()> {
 
     shell.until(&format!("{saltern} cluster remove {} --yes", fleet.masters[STOLEN].name))?;
 
-    // The thief tries everything again, and is told nothing.
+    // After the removal, every repeated attack must be refused. `gains` collects the failures.
     let mut gains = Vec::new();
     let after_removal = settled_secret(&world).await?;
 
@@ -299,8 +317,8 @@ async fn attack_and_remove(role: LastRole) -> Result<()> {
         );
     }
 
-    // Neither this state secret nor the next one is among those that the thief has, or that are on
-    // the removed master's disk.
+    // Neither the current state secret nor the next one may be known to the thief or be on the
+    // removed master's disk.
     shell.until(&format!("{saltern} cluster rotate-secrets --yes"))?;
 
     let removed = load(&world, STOLEN)?;
@@ -314,7 +332,7 @@ async fn attack_and_remove(role: LastRole) -> Result<()> {
         }
     }
 
-    // Its share signs nothing, alone or with a later theft of another disk.
+    // The stolen share must not yield the CA's key, alone or with a share that is stolen later.
     wait_for_key(&world, &[0, 1]).await?;
     let share_of = |held: &Credentials| {
         anyhow::Ok((held.master, Share::from_bytes(&held.shares.newest().context("a share")?.1)?))
@@ -326,7 +344,7 @@ async fn attack_and_remove(role: LastRole) -> Result<()> {
         }
     }
 
-    // Its join token and the join that it began lead nowhere.
+    // The thief's join token and the join that it began earlier must be useless.
     for (name, seed) in [("newcomer", 3), ("sleeper", 1)] {
         let (joiner, identity) = thief.machine(name, seed);
         let request = JoinRequest::new(JoinSecret(OWN_TOKEN.into()), joiner, &identity);
@@ -337,6 +355,7 @@ async fn attack_and_remove(role: LastRole) -> Result<()> {
 
     ensure!(gains.is_empty(), "the thief has gained: {gains:#?}");
 
+    // The planted secrets were audited, and the cluster can still decrypt and issue tokens.
     shell.says(
         &format!("{saltern} audit --action secret.keep -o json"),
         0,
@@ -373,7 +392,8 @@ async fn a_flood_of_secrets_does_not_push_out_the_one_in_force() -> Result<()> {
     Ok(())
 }
 
-/// A hostile leader can put a secret in force that it gives to no other master.
+/// Checks that a rotation replaces a state secret that no master holds. A hostile leader can cause
+/// this by activating a secret that it gives to no other master.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_state_secret_that_no_master_holds_is_replaced() -> Result<()> {
     let mut world = World::calm(3, 0).await?;
@@ -400,8 +420,8 @@ async fn a_state_secret_that_no_master_holds_is_replaced() -> Result<()> {
     Ok(())
 }
 
-/// Stands in the place of a stolen master: it looks healthy, commits to the right polynomial, and
-/// deals wrong parts.
+/// A mesh service that impersonates a stolen master while the CA's key is shared out again. It
+/// appears healthy and commits to the correct polynomial, but deals wrong parts of the key.
 struct WrongDealer(Insider);
 
 #[async_trait::async_trait]
@@ -409,6 +429,8 @@ impl MeshService for WrongDealer {
     async fn answer(&self, _: MasterId, request: Request) -> Response {
         let Insider { credentials, mesh, .. } = &self.0;
         let refusal = || Response::Failed("no".into());
+
+        // Appear healthy by relaying a real master's response to the probe.
         if request == Request::Probe {
             return mesh
                 .ask(MasterId(2), Channel::Control, &request, ASK_WITHIN)
@@ -462,6 +484,7 @@ async fn a_dealer_of_wrong_parts_is_named_and_passed_over() -> Result<()> {
     world.kill_master(0)?;
     let thief = Insider::steal(&world, 0)?;
 
+    // Serve the mesh at the killed master's address.
     let transport = TlsMesh::of(&thief.credentials)?;
     let address = thief.credentials.endpoints.mesh.clone();
     let stop = CancellationToken::new();
@@ -476,7 +499,8 @@ async fn a_dealer_of_wrong_parts_is_named_and_passed_over() -> Result<()> {
     .await?;
     let thief_server = stop.drop_guard();
 
-    // The thief has the lowest id, so it is the first choice as a dealer once all masters hear it.
+    // The thief has the lowest id, so it is the first choice as a dealer once all masters can reach
+    // it.
     let shell = Shell::of(&world)?;
     let masters = &world.cluster.fleet.masters;
     let saltern = format!("saltern --server unix://{}", masters[1].socket().display());
@@ -494,6 +518,7 @@ async fn a_dealer_of_wrong_parts_is_named_and_passed_over() -> Result<()> {
         .await?;
     }
 
+    // Removing a master shares out the key again. That must succeed despite the wrong parts.
     let before = load(&world, 1)?.shares.newest().context("a share")?.0;
     shell.run(&format!("timeout 120 {saltern} cluster remove {} --yes", masters[4].name))?;
 
@@ -506,6 +531,7 @@ async fn a_dealer_of_wrong_parts_is_named_and_passed_over() -> Result<()> {
     })
     .await?;
 
+    // The operator is told which master cheated.
     let thief = &masters[0].name;
     let finding = format!("ERROR certificates of {thief}: it dealt a wrong part of the CA's key");
     shell.says(&format!("{saltern} doctor --no-local"), 1, &[&finding])?;

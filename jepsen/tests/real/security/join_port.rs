@@ -1,5 +1,5 @@
-//! A client with only public knowledge of a cluster gets nothing at port 4511 and changes nothing
-//! there.
+//! A client that has only public information about a cluster can neither obtain nor change anything
+//! through the join route on the API port (4511).
 
 use anyhow::Context;
 use saltern_client::tls::{Trust, client};
@@ -19,7 +19,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::pki_types::ServerName;
 
-/// What stands before the 32 bytes of an ed25519 key in a certificate (RFC 8410).
+/// The DER prefix that precedes the 32 bytes of an Ed25519 public key in a certificate (RFC 8410).
 const ED25519_KEY: [u8; 12] =
     [0x30, 0x2a, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x03, 0x21, 0x00];
 
@@ -27,8 +27,8 @@ const ED25519_KEY: [u8; 12] =
 struct Stranger(TlsConnector);
 
 impl Stranger {
-    /// The key in the certificate of the master at `address`, and what it answers to `body` at the
-    /// path for joining.
+    /// Posts `body` to the join route of the master at `address`. Returns the public key from the
+    /// master's TLS certificate, and the raw HTTP response.
     async fn join(&self, address: SocketAddr, body: &Value) -> anyhow::Result<(PublicKey, String)> {
         let stream = TcpStream::connect(address).await?;
         let mut stream = self.0.connect(ServerName::IpAddress(address.ip().into()), stream).await?;
@@ -39,6 +39,7 @@ impl Stranger {
             .position(|bytes| bytes == ED25519_KEY)
             .context("an ed25519 key")?;
         let key = PublicKey(certificate[at + 12..at + 44].try_into()?);
+
         let body = body.to_string();
         let head = "POST /v1/cluster/join HTTP/1.1\r\n\
                     Host: x\r\n\
@@ -50,16 +51,17 @@ impl Stranger {
             body.len()
         );
         stream.write_all(request.as_bytes()).await?;
-        let mut answer = Vec::new();
+        let mut response = Vec::new();
 
-        // A peer that ends TCP without ending TLS has said what it had to say.
-        let _ = stream.read_to_end(&mut answer).await;
-        Ok((key, String::from_utf8_lossy(&answer).into_owned()))
+        // Ignore the error from a master that closes TCP without closing TLS. The response is
+        // complete by then.
+        let _ = stream.read_to_end(&mut response).await;
+        Ok((key, String::from_utf8_lossy(&response).into_owned()))
     }
 }
 
-/// What a stranger may send to become the master `name`, whose public key is `key`, at addresses of
-/// its own.
+/// Returns forged join requests with which a stranger tries to take over the master `name`, whose
+/// public key is `key`, and to move it to the stranger's addresses.
 fn forgeries(name: &str, key: PublicKey) -> anyhow::Result<Vec<Value>> {
     let own = Identity::from_seed([9; 32]);
     let address = |port| Address::new("127.9.9.9", port);
@@ -76,7 +78,7 @@ fn forgeries(name: &str, key: PublicKey) -> anyhow::Result<Vec<Value>> {
     let joiner = Joiner { name, public_key: key, endpoints, region, zone, level: LEVEL };
     let guess = JoinSecret("00".repeat(16));
 
-    // Before joiners signed, this was answered with the state secret.
+    // Before join requests had to be signed, this one was answered with the state secret.
     let mut unsigned = serde_json::to_value(&joiner)?;
     unsigned["secret"] = json!(guess);
     let signed_by_another = JoinRequest::new(guess.clone(), joiner.clone(), &own);
@@ -107,21 +109,23 @@ async fn a_stranger_who_names_a_master_and_its_public_key_is_refused_everywhere_
     let before =
         world.cluster.client(0).get::<ClusterStatus>("/v1/cluster/status", "").await?.value;
 
+    // Read each master's public key from its certificate, and send the forgeries to all masters.
     for (name, address) in &masters {
         let (key, _) = stranger.join(*address, &json!({})).await?;
         for forgery in forgeries(name, key)? {
             let asked = masters.iter().map(|(_, asked)| stranger.join(*asked, &forgery));
-            for (_, answer) in futures::future::try_join_all(asked).await? {
-                assert!(answer.starts_with("HTTP/1.1 4"), "{forgery} was answered {answer}");
-                assert!(!answer.contains("state_secret"), "{answer}");
+            for (_, response) in futures::future::try_join_all(asked).await? {
+                assert!(response.starts_with("HTTP/1.1 4"), "{forgery} was answered {response}");
+                assert!(!response.contains("state_secret"), "{response}");
             }
         }
     }
 
+    // The membership is unchanged, and the cluster still works.
     let mut client = world.cluster.client(0);
     let after = world.cluster.wait_for_serving(0, SETTLE).await?;
 
-    let places = |status: &ClusterStatus| -> Vec<_> {
+    let endpoints_of = |status: &ClusterStatus| -> Vec<_> {
         status
             .members
             .iter()
@@ -130,20 +134,22 @@ async fn a_stranger_who_names_a_master_and_its_public_key_is_refused_everywhere_
     };
 
     assert_eq!(
-        (places(&after), after.master_list, after.quorum),
-        (places(&before), before.master_list, true)
+        (endpoints_of(&after), after.master_list, after.quorum),
+        (endpoints_of(&before), before.master_list, true)
     );
 
     let pinged =
         jobs::run(&mut client, &jobs::for_all("test.ping", &[]), Duration::from_secs(20)).await?;
     assert_eq!(pinged.returns.len(), 1);
 
-    let noted = client
+    // The refusals are in the audit log, under the stranger's address.
+    let audit = client
         .get::<AuditPage>("/v1/audit", "action=cluster.join&refused=true&limit=1000")
         .await?
         .value;
-    let strange = noted.entries.iter().filter(|entry| entry.actor.starts_with("127.")).count();
-    assert!(strange > 0, "it was not recorded: {noted:?}");
+    let from_stranger =
+        audit.entries.iter().filter(|entry| entry.actor.starts_with("127.")).count();
+    assert!(from_stranger > 0, "it was not recorded: {audit:?}");
     Ok(())
 }
 
@@ -157,12 +163,13 @@ async fn a_stranger_with_a_huge_name_fills_neither_the_log_nor_the_audit_log() -
     let port = world.cluster.fleet.ports().api;
     let name = "x".repeat(900_000);
     for forgery in forgeries(&name, PublicKey([1; 32]))? {
-        let (_, answer) = stranger.join((master.address, port).into(), &forgery).await?;
-        assert!(answer.starts_with("HTTP/1.1 4"), "{answer}");
+        let (_, response) = stranger.join((master.address, port).into(), &forgery).await?;
+        assert!(response.starts_with("HTTP/1.1 4"), "{response}");
     }
 
+    // Both logs contain the name, but only in truncated form.
     let log = std::fs::read_to_string(master.dir.join("log"))?;
-    let noted = world
+    let audit = world
         .cluster
         .client(0)
         .get::<Value>("/v1/audit", "action=cluster.join")
@@ -170,7 +177,7 @@ async fn a_stranger_with_a_huge_name_fills_neither_the_log_nor_the_audit_log() -
         .value
         .to_string();
 
-    for written in [log, noted] {
+    for written in [log, audit] {
         assert!(
             written.contains(&name[..20]) && !written.contains(&name[..2000]),
             "{} bytes",

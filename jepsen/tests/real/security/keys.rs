@@ -1,5 +1,5 @@
-//! Keys are one truth: decided anywhere, effective everywhere, and still so on a master that was
-//! away.
+//! Minion keys are replicated state. A decision made at any master takes effect at all of them,
+//! including a master that was offline at the time.
 
 use saltern_jepsen::real::{Wish, World, said};
 use saltern_lab::fleet::jobs;
@@ -8,54 +8,68 @@ use saltern_wire::api::{KeyChanges, KeyDecision, KeySelection, KeyView, MinionLi
 use saltern_wire::key::KeyState;
 use std::time::Duration;
 
+/// Builds a key decision that selects `minion`, even if its key is already accepted or rejected.
 fn of(minion: &str) -> KeyDecision {
     KeyDecision { select: KeySelection::Glob(minion.into()), include_decided: true }
 }
 
-/// Waits until master `asked` holds `minion` in `state` (`None`: not at all).
+/// Waits until the key of `minion` is in `state` at the given master, or is absent if `state` is
+/// `None`. Denied keys are ignored.
 async fn wait_for_key(
     world: &mut World,
-    asked: usize,
+    master: usize,
     minion: &str,
     state: Option<KeyState>,
 ) -> anyhow::Result<()> {
-    let what = format!("{minion} to be {state:?} at master {}", asked + 1);
+    let what = format!("{minion} to be {state:?} at master {}", master + 1);
     let id = MinionId::new(minion)?;
-    let met = move |keys: &Vec<KeyView>| {
+    let condition = move |keys: &Vec<KeyView>| {
         let found = keys.iter().find(|key| key.minion == id && key.state != KeyState::Denied);
         found.map(|key| key.state) == state
     };
-    world.cluster.wait(asked, &what, "/v1/keys", met).await?;
+    world.cluster.wait(master, &what, "/v1/keys", condition).await?;
     Ok(())
 }
 
-/// Waits until master `asked` does not trust `minion` any more. One that was attaching when its key
-/// was deleted may have shown it once more since: then it waits, like every minion that enrols.
-async fn wait_until_forgotten(world: &mut World, asked: usize, minion: &str) -> anyhow::Result<()> {
+/// Waits until the key of `minion` is absent or pending at the given master. A minion that was
+/// connecting when its key was deleted may have submitted the key again, which makes it pending.
+async fn wait_until_forgotten(
+    world: &mut World,
+    master: usize,
+    minion: &str,
+) -> anyhow::Result<()> {
     let id = MinionId::new(minion)?;
-    let met = move |keys: &Vec<KeyView>| {
+    let condition = move |keys: &Vec<KeyView>| {
         keys.iter().all(|key| key.minion != id || key.state == KeyState::Pending)
     };
     world
         .cluster
-        .wait(asked, &format!("{minion} to be forgotten at master {}", asked + 1), "/v1/keys", met)
+        .wait(
+            master,
+            &format!("{minion} to be forgotten at master {}", master + 1),
+            "/v1/keys",
+            condition,
+        )
         .await?;
     Ok(())
 }
 
+/// Applies `decision` (`accept`, `reject` or `delete`) to the key of `minion` at the given master.
 async fn decide(
     world: &World,
-    asked: usize,
+    master: usize,
     decision: &str,
     minion: &str,
 ) -> anyhow::Result<KeyChanges> {
     let path = format!("/v1/keys/{decision}");
-    Ok(world.cluster.client(asked).post::<_, KeyChanges>(&path, &of(minion)).await?.value)
+    Ok(world.cluster.client(master).post::<_, KeyChanges>(&path, &of(minion)).await?.value)
 }
 
-async fn ping(world: &World, asked: usize, target: &str) -> anyhow::Result<Vec<String>> {
+/// Pings the glob `target` through the given master, and returns the ids of the minions that
+/// replied.
+async fn ping(world: &World, master: usize, target: &str) -> anyhow::Result<Vec<String>> {
     let job = jobs::job(saltern_wire::target::TargetKind::Glob, target, "test.ping", &[]);
-    let view = jobs::run(&mut world.cluster.client(asked), &job, Duration::from_secs(20)).await?;
+    let view = jobs::run(&mut world.cluster.client(master), &job, Duration::from_secs(20)).await?;
     Ok(view.returns.keys().map(ToString::to_string).collect())
 }
 
@@ -89,57 +103,59 @@ async fn a_deleted_or_rejected_key_is_gone_everywhere_also_where_the_master_was_
 -> anyhow::Result<()> {
     let mut world = World::calm(3, 4).await?;
     let leader = world.leader(0).await?;
-    let away = (leader + 1) % 3;
-    let here = (leader + 2) % 3;
-    world.kill_master(away)?;
-    world.cluster.wait_for_connected(here, 4).await?;
+    let offline = (leader + 1) % 3;
+    let follower = (leader + 2) % 3;
+    world.kill_master(offline)?;
+    world.cluster.wait_for_connected(follower, 4).await?;
 
-    // Rejected through one master: its session ends wherever it is, and the key gets it nowhere.
-    assert_eq!(decide(&world, here, "reject", "minion-1").await?.changed.len(), 1);
+    // Reject one key at a follower. The minion's session must end, whichever master holds it.
+    assert_eq!(decide(&world, follower, "reject", "minion-1").await?.changed.len(), 1);
 
-    // The minion itself is stopped before its key is deleted, or it would enrol again at once.
+    // Stop the second minion before deleting its key, or it would enrol again at once.
     world.cluster.fleet.minions[1].process = None;
     assert_eq!(decide(&world, leader, "delete", "minion-2").await?.changed.len(), 1);
 
-    for asked in [leader, here] {
+    for master in [leader, follower] {
         let others = |list: &MinionList| list.minions.len() == 2;
-        world.cluster.wait(asked, "two accepted minions", "/v1/minions", others).await?;
+        world.cluster.wait(master, "two accepted minions", "/v1/minions", others).await?;
         assert_eq!(
-            ping(&world, asked, "*").await?,
+            ping(&world, master, "*").await?,
             ["minion-3", "minion-4"],
             "at master {}",
-            asked + 1
+            master + 1
         );
     }
 
-    world.start_master(away)?;
+    // The master that was offline learns of both decisions.
+    world.start_master(offline)?;
     world.cluster.wait_for_voters(3).await?;
-    wait_until_forgotten(&mut world, away, "minion-2").await?;
-    wait_for_key(&mut world, away, "minion-1", Some(KeyState::Rejected)).await?;
+    wait_until_forgotten(&mut world, offline, "minion-2").await?;
+    wait_for_key(&mut world, offline, "minion-1", Some(KeyState::Rejected)).await?;
     assert_eq!(
-        ping(&world, away, "*").await?,
+        ping(&world, offline, "*").await?,
         ["minion-3", "minion-4"],
         "on the master that was away"
     );
 
-    // A deleted minion that comes back enrols again and waits; a rejected one is still refused.
+    // After a restart, the deleted minion enrols again and is pending. The rejected one is still
+    // refused.
     world.cluster.fleet.start_minion(1)?;
-    wait_for_key(&mut world, away, "minion-2", Some(KeyState::Pending)).await?;
+    wait_for_key(&mut world, offline, "minion-2", Some(KeyState::Pending)).await?;
     world.cluster.fleet.minions[0].process = None;
     world.cluster.fleet.start_minion(0)?;
 
     let log = world.cluster.fleet.minions[0].dir.join("log");
-    let told = async {
+    let logged = async {
         while !std::fs::read_to_string(&log).unwrap_or_default().to_lowercase().contains("rejected")
         {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };
 
-    tokio::time::timeout(Duration::from_secs(20), told)
+    tokio::time::timeout(Duration::from_secs(20), logged)
         .await
         .map_err(|_| anyhow::anyhow!("the minion says that it is rejected"))?;
-    wait_for_key(&mut world, here, "minion-1", Some(KeyState::Rejected)).await?;
+    wait_for_key(&mut world, follower, "minion-1", Some(KeyState::Rejected)).await?;
     Ok(())
 }
 
@@ -153,7 +169,7 @@ async fn an_impersonator_and_a_stranger_to_the_ca_get_nothing() -> anyhow::Resul
     world.cluster.accept_all(0).await?;
     world.cluster.wait_for_connected(0, 1).await?;
 
-    // The second minion claims the first one's name with a key of its own, while the first is away.
+    // While the first minion is offline, the second claims its id with a different key.
     world.cluster.fleet.minions[0].process = None;
     world.cluster.fleet.write_minion(1, &pin)?;
     let config = world.cluster.fleet.minions[1].dir.join("minion.yaml");
@@ -173,18 +189,18 @@ async fn an_impersonator_and_a_stranger_to_the_ca_get_nothing() -> anyhow::Resul
     assert!(view.returns.is_empty(), "the impersonator returned: {:?}", view.returns);
     assert_eq!(view.missing.len(), 1, "the real one is missing, with a reason: {:?}", view.missing);
 
-    // A minion that pins another CA does not speak to these masters at all.
+    // A minion that pins another CA refuses these masters, and does not even submit its key.
     let wrong = text.replace("id: minion-1", "id: minion-9").replace(&pin, &"ab".repeat(32));
     std::fs::write(&config, wrong)?;
     world.cluster.fleet.minions[1].process = None;
     world.cluster.fleet.start_minion(1)?;
     let log = world.cluster.fleet.minions[1].dir.join("log");
-    let told = async {
+    let logged = async {
         while !std::fs::read_to_string(&log).unwrap_or_default().contains("CA") {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };
-    tokio::time::timeout(Duration::from_secs(20), told)
+    tokio::time::timeout(Duration::from_secs(20), logged)
         .await
         .map_err(|_| anyhow::anyhow!("the minion names the wrong CA"))?;
     let output = world.saltern(&[0], &["key", "list", "-o", "json"])?;
@@ -192,28 +208,35 @@ async fn an_impersonator_and_a_stranger_to_the_ca_get_nothing() -> anyhow::Resul
     Ok(())
 }
 
-/// The refusal of a decision is an answer as well: it stands in the log under its request id.
-/// Otherwise a retry at a master that has not heard of the first attempt yet could call it refused,
-/// and the first attempt could happen after that.
+/// Checks that a key decision that matched no key is recorded in the log under its request id, so
+/// that a retry changes nothing.
+///
+/// Otherwise a retry could be refused by a master that has not yet seen the first attempt, and the
+/// first attempt could still take effect afterwards.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_decision_that_found_nothing_stays_refused_under_its_request_id() -> anyhow::Result<()> {
     let mut world = World::masters_of(Wish { masters: 1, minions: 1, ..Wish::default() }).await?;
     let socket = world.cluster.fleet.masters[0].socket();
     let request = saltern_wire::RequestId::from_bytes([7; 16]);
-    let again = || {
+    let client_with_same_id = || {
         let server = saltern_client::server::Server::Unix(socket.clone());
         let entropy = std::sync::Arc::new(saltern_pubsub::clock::SystemEntropy);
         saltern_client::Client::new(vec![server], entropy, Some(request))
     };
-    let first = again().post::<_, KeyChanges>("/v1/keys/accept", &of("minion-1")).await;
+    let first =
+        client_with_same_id().post::<_, KeyChanges>("/v1/keys/accept", &of("minion-1")).await;
     let refused = first.expect_err("there is no such key yet").to_string();
     assert!(refused.contains("matches no"), "{refused}");
 
+    // Now the key exists, but a retry with the same request id still changes nothing.
     let pin = world.cluster.ca_fingerprint.clone();
     world.cluster.fleet.write_minion(0, &pin)?;
     world.cluster.fleet.start_minion(0)?;
     wait_for_key(&mut world, 0, "minion-1", Some(KeyState::Pending)).await?;
-    let second = again().post::<_, KeyChanges>("/v1/keys/accept", &of("minion-1")).await?.value;
+    let second = client_with_same_id()
+        .post::<_, KeyChanges>("/v1/keys/accept", &of("minion-1"))
+        .await?
+        .value;
     assert_eq!(second, KeyChanges::default(), "the first answer");
 
     wait_for_key(&mut world, 0, "minion-1", Some(KeyState::Pending)).await?;

@@ -1,5 +1,5 @@
-//! What other users of a master's machine get: not root's rights by a link, not a join token, not
-//! every connection slot of the socket.
+//! Attacks by other users of a master's machine. They must not gain root's permissions through a
+//! symbolic link, see a join token, or take all connection slots of the master's Unix socket.
 
 use crate::support::backup_steps::{master_command, save};
 use anyhow::{Context, ensure};
@@ -11,10 +11,11 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use tokio::net::UnixStream;
 
-/// Any user but root; it needs no name.
+/// The id of an unprivileged user. The user does not need an account.
 const USER: u32 = 64_321;
 
-/// One master, in directories that every user may pass through. `None` unless root runs the tests.
+/// Starts one master in directories that every user may traverse. Returns `None` if the tests do
+/// not run as root, in which case the caller skips its test.
 async fn open_world() -> anyhow::Result<Option<World>> {
     if !rustix::process::geteuid().is_root() {
         println!("skipped: only root can be another user");
@@ -33,7 +34,8 @@ async fn open_world() -> anyhow::Result<Option<World>> {
     Ok(Some(world))
 }
 
-/// Puts a program or library where every user reaches it: it may have been built in root's home.
+/// Links or copies a program or library into the test directory, and returns the new path. The
+/// original may be in root's home directory, which other users cannot read.
 fn publish(world: &World, file: &Path) -> anyhow::Result<PathBuf> {
     let public = world.dir.path().join(file.file_name().context("a file")?);
     if std::fs::hard_link(file.canonicalize()?, &public).is_err() {
@@ -42,17 +44,19 @@ fn publish(world: &World, file: &Path) -> anyhow::Result<PathBuf> {
     Ok(public)
 }
 
-/// Runs `saltern-master WORDS` as root on the data directory `data`.
-fn as_root(world: &World, data: &Path, words: &[&str]) -> anyhow::Result<Output> {
+/// Runs `saltern-master` with `arguments` as root on the data directory `data`.
+fn as_root(world: &World, data: &Path, arguments: &[&str]) -> anyhow::Result<Output> {
     let fleet = &world.cluster.fleet;
     let mut command = Command::new(&fleet.binaries().master);
-    command.args(words).arg("-c").arg(fleet.masters[0].config()).arg("--data-dir").arg(data);
+    command.args(arguments).arg("-c").arg(fleet.masters[0].config()).arg("--data-dir").arg(data);
     Ok(command.env("LD_LIBRARY_PATH", world.dir.path()).output()?)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn root_works_in_a_data_directory_with_the_rights_of_its_owner() -> anyhow::Result<()> {
     let Some(world) = open_world().await? else { return Ok(()) };
+
+    // The program runs again as the directory's owner, who must be able to load its libraries.
     let libraries =
         said(&Command::new("ldd").arg(&world.cluster.fleet.binaries().master).output()?);
     for library in libraries.split_whitespace().filter(|word| word.starts_with('/')).map(Path::new)
@@ -66,6 +70,7 @@ async fn root_works_in_a_data_directory_with_the_rights_of_its_owner() -> anyhow
         }
     }
 
+    // Create a private directory of root, one that a link will attack, and the user's home.
     let dir = |name: &str, owner: u32, mode: u32| {
         let path = world.dir.path().join(name);
         std::fs::create_dir(&path)?;
@@ -82,29 +87,30 @@ async fn root_works_in_a_data_directory_with_the_rights_of_its_owner() -> anyhow
     let held = world.cluster.fleet.root_key();
     let init = ["init", "--root-key", &new_key, &held[2], &held[3]];
 
-    // The data directory itself is a link.
+    // The user makes the data directory a link to root's directory. Root must not write there.
     symlink(&victim, home.join("link"))?;
     lchown(home.join("link"), Some(USER), Some(USER))?;
     let refused = said(&as_root(&world, &home.join("link"), &init)?);
     ensure!(refused.contains("Permission denied") && !Path::new(&new_key).exists(), "{refused}");
 
-    // Root key and archive are where only root reaches them.
-    for (name, words) in [
+    // The commands work although only root can read the root key and the archive.
+    for (name, arguments) in [
         ("bootstrapped", &init[..]),
         ("restored", &["restore", &archive, &held[0], &held[1], &held[2], &held[3]]),
         ("restored", &["recover", "plan"]),
         ("practice", &["restore", &archive, "--practice"]),
     ] {
-        let done = as_root(&world, &home.join(name), words)?;
-        ensure!(done.status.success(), "{words:?}: {}", said(&done));
+        let done = as_root(&world, &home.join(name), arguments)?;
+        ensure!(done.status.success(), "{arguments:?}: {}", said(&done));
     }
 
+    // Everything in the user's home belongs to the user, and the root key belongs to root.
     let foreign =
         Command::new("find").arg(&home).args(["-not", "-uid", &USER.to_string()]).output()?;
     ensure!(foreign.status.success() && foreign.stdout.is_empty(), "{}", said(&foreign));
     ensure!(std::fs::metadata(&new_key)?.uid() == 0, "the root key is not the master's");
 
-    // The storage engine follows a link to a directory.
+    // The storage engine follows a link inside the data directory, but without root's permissions.
     symlink(&victim, home.join("bootstrapped/log"))?;
     let refused = as_root(&world, &home.join("bootstrapped"), &["recover", "plan"])?;
     ensure!(said(&refused).contains("Permission denied"), "{}", said(&refused));
@@ -120,20 +126,22 @@ async fn all_processes_of_one_user_have_one_share_of_the_socket() -> anyhow::Res
     let Some(world) = open_world().await? else { return Ok(()) };
     let cli = publish(&world, &world.cluster.fleet.binaries().cli)?;
     let socket = world.cluster.fleet.masters[0].socket();
-    let ask = |user| {
+    let list_keys_as = |user| {
         Command::new(&cli).args(["key", "list"]).env("SALTERN_SERVER", &socket).uid(user).output()
     };
 
-    // Repeated, because a master closes idle connections and this machine may be slow.
+    // Take all of root's connection slots. Another process of root must then fail, while another
+    // user still gets a reply. Repeat this, because a master closes idle connections and the
+    // machine may be slow.
     let hog = async {
         loop {
-            let mut held = Vec::new();
+            let mut connections = Vec::new();
             for _ in 0..600 {
-                held.extend(UnixStream::connect(&socket).await);
+                connections.extend(UnixStream::connect(&socket).await);
             }
 
-            let other = said(&ask(USER)?);
-            if !ask(0)?.status.success() {
+            let other = said(&list_keys_as(USER)?);
+            if !list_keys_as(0)?.status.success() {
                 return anyhow::Ok(other);
             }
         }
@@ -156,11 +164,11 @@ async fn a_join_token_on_the_command_line_is_refused() -> anyhow::Result<()> {
     let data = world.dir.path().join("joiner");
     let refused =
         master_command(&world, 0, &["join", &token, "--data-dir", &data.display().to_string()])?;
-    let told = said(&refused);
+    let output = said(&refused);
     ensure!(
-        refused.status.code() == Some(64) && told.contains("sees a token on the command line"),
-        "{told}"
+        refused.status.code() == Some(64) && output.contains("sees a token on the command line"),
+        "{output}"
     );
-    ensure!(!told.contains(&token) && !data.exists(), "{told}");
+    ensure!(!output.contains(&token) && !data.exists(), "{output}");
     Ok(())
 }

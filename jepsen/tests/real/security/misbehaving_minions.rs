@@ -1,11 +1,12 @@
-//! Three hundred minions and five bad neighbours: one that stands still, one that reads nothing,
-//! one that floods returns, one that opens a thousand connections and one that sends rubbish. The
-//! fleet's jobs are answered as before, masters do not grow, and each of the five is named in an
-//! event and counted in a metric. What the one that stood still was offered meanwhile is over when
-//! it goes on: it does not run it.
+//! Five offenders misbehave among 300 well-behaved minions. One is frozen, one never reads, one
+//! floods a master with returns, one opens a thousand connections, and one sends garbage.
 //!
-//! Quiet rounds and rounds under attack take turns, and the medians of both are compared: what else
-//! runs on this machine meets both alike.
+//! Jobs must complete about as fast as before, the masters' memory must stay bounded, and each
+//! offender must be named in an event and counted in a metric. When the frozen minion resumes, it
+//! must not run a job that expired meanwhile.
+//!
+//! Quiet rounds alternate with rounds under attack, and their medians are compared. Other load on
+//! the machine thus affects both alike.
 
 use anyhow::{Context, ensure};
 use saltern_jepsen::attack::fleet::memory;
@@ -35,48 +36,55 @@ use tokio::net::{TcpSocket, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-/// Minions that behave.
+/// The number of well-behaved minions.
 const MINIONS: usize = 300;
 
-/// Rounds of each kind: as many as it takes until the medians of both say what is to hold, between
-/// these two.
+/// The minimum number of quiet rounds, and of rounds under attack. More rounds follow until the
+/// medians are acceptable.
 const ROUNDS_MIN: usize = 3;
 
-/// So many rounds of each kind are enough to tell load that comes and goes from offenders.
+/// The maximum number of quiet rounds, and of rounds under attack. This many suffice to distinguish
+/// passing load on the machine from the effect of the offenders.
 const ROUNDS_MAX: usize = 9;
 
-/// What offenders have to have done: returns and connections.
+/// The minimum numbers of returns and of connections that the offenders must produce for the test
+/// to count.
 const WORST: (u64, u64) = (2_000, 1_000);
 
-/// Jobs of a round: each to one neighbour, and every so many to all of them.
+/// The number of jobs in a round. Most target a single well-behaved minion, and some target all.
 const JOBS: usize = 40;
 
-/// One of so many jobs is for the whole fleet.
+/// The interval of fleet-wide jobs in a round: one job in this many targets all well-behaved
+/// minions.
 const WIDE_EVERY: usize = 10;
 
-/// Below this, what is measured is the machine: masters, fleet and offenders share two cores with
-/// whatever else runs.
+/// The lowest job latency that is used as a baseline. Shorter times only measure the machine,
+/// because masters, minions and offenders share two cores with other programs.
 const NOISE: Duration = Duration::from_millis(60);
 
-/// How often an offender with a session says something while it waits for its turn: a quarter of
-/// what a master bears.
+/// The interval at which an offender pings its master between attacks, to keep its session open. It
+/// is a quarter of the silence that a master tolerates.
 const SIGN_OF_LIFE_EVERY: Duration = Duration::from_secs(5);
 
-/// Pause before a job that was refused is asked for again.
+/// The pause before a refused job is submitted again.
 const AGAIN: Duration = Duration::from_millis(20);
 
-/// What a master may grow by: as much as the attack list allows.
+/// The maximum growth of a master's memory, in KiB. The limit is the same as in
+/// `saltern-jepsen attack`.
 const GROWTH_KIB: u64 = 64 * 1024;
 
-/// Who opens a thousand connections.
+/// The source address of the offender that opens a thousand connections.
 const HOG: Ipv4Addr = Ipv4Addr::new(127, 203, 0, 72);
 
-/// Who sends rubbish.
+/// The source address of the offender that sends garbage.
 const RUBBISH: Ipv4Addr = Ipv4Addr::new(127, 203, 0, 73);
 
-/// What offenders did, and whether they may.
+/// The state shared by the offenders' tasks: their target, an on/off switch, and counts of their
+/// actions.
 struct Testbed {
+    /// The address of the first master's session port.
     session: SocketAddr,
+    /// Whether a round under attack is in progress.
     attack: watch::Receiver<bool>,
     returns: AtomicU64,
     connections: AtomicU64,
@@ -84,27 +92,31 @@ struct Testbed {
 }
 
 impl Testbed {
-    /// Waits until it is the offenders' turn.
+    /// Waits until a round under attack is in progress.
     async fn turn(&self) {
-        // The test ends with its offenders.
+        // Ignore a closed channel: the offenders' tasks end together with the test.
         let _ = self.attack.clone().wait_for(|attack| *attack).await;
     }
 
-    /// The same for one with a session, which says something now and then: masters end those that
-    /// are silent.
+    /// Waits until a round under attack is in progress. Sends pings on `sender` meanwhile, because
+    /// masters close silent sessions.
     async fn turn_of(&self, sender: &mut SessionSender) {
         while tokio::time::timeout(SIGN_OF_LIFE_EVERY, self.turn()).await.is_err() {
-            // One that is cut off hears of it when its turn comes.
+            // An offender that was disconnected notices that when it next attacks.
             let _ = sender.send(&ToMaster::Ping { sequence: 0, round_trip_us: None }).await;
         }
     }
 
+    /// Returns whether the offenders have sent enough returns and opened enough connections.
     fn did_their_worst(&self) -> bool {
         self.returns.load(Relaxed) >= WORST.0 && self.connections.load(Relaxed) >= WORST.1
     }
 }
 
-/// A session of an accepted minion that has gone bad.
+/// Opens a raw session with the first master as the minion `name`, so that a test can send
+/// arbitrary messages. The key is derived from `name`, and the caller must have it accepted.
+///
+/// Fails if `name` is not a valid minion id, or if the connection or the handshake fails.
 pub async fn rogue(world: &World, name: &str) -> anyhow::Result<Session> {
     let fleet = &world.cluster.fleet;
     let credentials = MinionCredentials {
@@ -136,8 +148,9 @@ pub async fn rogue(world: &World, name: &str) -> anyhow::Result<Session> {
     Ok(session)
 }
 
-/// Sends returns without end and reads what is said to it.
-async fn flood(testbed: Arc<Testbed>, session: Session) {
+/// Floods the master with returns for invented jobs during attack rounds, and discards the replies.
+/// Returns when the session breaks.
+async fn flood(attack_state: Arc<Testbed>, session: Session) {
     let Session { mut sender, mut receiver, .. } = session;
     let reading = async { while receiver.recv().await.is_ok() {} };
 
@@ -151,7 +164,7 @@ async fn flood(testbed: Arc<Testbed>, session: Session) {
         };
 
         for sequence in 1..u64::MAX {
-            testbed.turn_of(&mut sender).await;
+            attack_state.turn_of(&mut sender).await;
             let jids = (0..500).map(|number| {
                 let time = LogicalTime::from_unix_micros(
                     1_795_392_390_000_000 + (sequence * 500 + number) * 100,
@@ -166,7 +179,7 @@ async fn flood(testbed: Arc<Testbed>, session: Session) {
                 return;
             }
 
-            testbed.returns.fetch_add(500, Relaxed);
+            attack_state.returns.fetch_add(500, Relaxed);
         }
     };
 
@@ -176,55 +189,60 @@ async fn flood(testbed: Arc<Testbed>, session: Session) {
     }
 }
 
-/// Asks without end and reads nothing.
-async fn deaf(testbed: Arc<Testbed>, mut session: Session) {
+/// Sends pings without pause during attack rounds, and never reads the replies. Returns when the
+/// session breaks.
+async fn deaf(attack_state: Arc<Testbed>, mut session: Session) {
     for sequence in 1..u64::MAX {
-        testbed.turn_of(&mut session.sender).await;
+        attack_state.turn_of(&mut session.sender).await;
         if session.sender.send(&ToMaster::Ping { sequence, round_trip_us: None }).await.is_err() {
             return;
         }
     }
 }
 
+/// Opens a TCP connection from the source address `from`. Returns `None` on an error or after five
+/// seconds.
 async fn connect_from(from: Ipv4Addr, to: SocketAddr) -> Option<TcpStream> {
     let socket = TcpSocket::new_v4().ok()?;
     socket.bind((from, 0).into()).ok()?;
     tokio::time::timeout(Duration::from_secs(5), socket.connect(to)).await.ok()?.ok()
 }
 
-/// Opens a thousand connections and keeps them, as far as it may; again and again.
-async fn hog(testbed: Arc<Testbed>) {
+/// Repeatedly opens a thousand connections during attack rounds, and holds them until the master
+/// closes them.
+async fn hog(attack_state: Arc<Testbed>) {
     loop {
         let mut held = Vec::new();
         for _ in 0..1000 {
-            testbed.turn().await;
-            held.extend(connect_from(HOG, testbed.session).await);
-            testbed.connections.fetch_add(1, Relaxed);
+            attack_state.turn().await;
+            held.extend(connect_from(HOG, attack_state.session).await);
+            attack_state.connections.fetch_add(1, Relaxed);
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
 
-        // Until the master has cut the last of them: a peer that hangs up by itself is not
-        // reported.
+        // Wait until the master has closed the last connection, because it does not report a peer
+        // that hangs up by itself.
         if let Some(last) = held.last_mut() {
             let _ = tokio::time::timeout(SETTLE, last.read_to_end(&mut Vec::new())).await;
         }
     }
 }
 
-/// Sends rubbish where a greeting should be.
-async fn rubbish(testbed: Arc<Testbed>) {
+/// Repeatedly connects during attack rounds, and sends garbage instead of the ZeroMQ greeting.
+async fn rubbish(attack_state: Arc<Testbed>) {
     loop {
-        testbed.turn().await;
-        if let Some(mut stream) = connect_from(RUBBISH, testbed.session).await {
-            // It may have been cut already.
+        attack_state.turn().await;
+        if let Some(mut stream) = connect_from(RUBBISH, attack_state.session).await {
+            // The master may already have closed the connection.
             let _ = stream.write_all(&[0x55; 300]).await;
-            testbed.rubbish.fetch_add(1, Relaxed);
+            attack_state.rubbish.fetch_add(1, Relaxed);
         }
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }
 
-/// How long a job takes until every minion's answer is committed.
+/// Submits `job` at the given master, and returns the time until all returns are committed. Fails
+/// unless exactly `minions` minions return success.
 async fn time(
     world: &World,
     master: usize,
@@ -236,8 +254,8 @@ async fn time(
     let mut returned = 0;
     let mut jid = None;
     let follow = async {
-        // A leader that gets no processor loses its lease, and says so: as an operator does, this
-        // asks again, and the time runs on.
+        // A leader that is starved of CPU loses its lease and refuses the job. Retry as an operator
+        // would, and count the delay.
         let jid = loop {
             match jobs::submit(&mut client, job).await {
                 Ok(submitted) => break *jid.insert(submitted.jid),
@@ -263,20 +281,21 @@ async fn time(
     Ok(took)
 }
 
-/// What 99 of a hundred jobs of a round took at most: those to one neighbour, and those to all.
+/// Runs one round of ping jobs. Returns the 99th percentile of their latencies, first for jobs to a
+/// single minion and then for jobs to all. The round's `number` varies the choice of minions.
 async fn round(world: &World, number: usize) -> anyhow::Result<[Duration; 2]> {
-    let mut took = [Vec::new(), Vec::new()];
-    for at in 0..JOBS {
-        let wide = at % WIDE_EVERY == 0;
-        let neighbour = format!("web-{}", (number * JOBS + at) % MINIONS + 1);
+    let mut latencies = [Vec::new(), Vec::new()];
+    for index in 0..JOBS {
+        let wide = index % WIDE_EVERY == 0;
+        let neighbour = format!("web-{}", (number * JOBS + index) % MINIONS + 1);
         let expression = if wide { "web-*" } else { neighbour.as_str() };
         let job = jobs::job(TargetKind::Glob, expression, "test.ping", &[]);
-        took[usize::from(wide)]
-            .push(time(world, at % 3, &job, if wide { MINIONS } else { 1 }).await?);
+        let minions = if wide { MINIONS } else { 1 };
+        latencies[usize::from(wide)].push(time(world, index % 3, &job, minions).await?);
     }
 
-    took.iter_mut().for_each(|took| took.sort());
-    Ok(took.map(|took| took[(took.len() * 99 / 100).min(took.len() - 1)]))
+    latencies.iter_mut().for_each(|latencies| latencies.sort());
+    Ok(latencies.map(|latencies| latencies[(latencies.len() * 99 / 100).min(latencies.len() - 1)]))
 }
 
 fn median(mut rounds: Vec<Duration>) -> Duration {
@@ -284,14 +303,14 @@ fn median(mut rounds: Vec<Duration>) -> Duration {
     rounds[rounds.len() / 2]
 }
 
-/// Whether jobs beside offenders are answered as they usually are. One that takes ten times as long
-/// waits for the offenders; what is less may be the machine, which offenders, fleet and masters
-/// share.
+/// Returns whether the median latency under attack (`busy`) is at most ten times the median without
+/// (`quiet`). A larger factor shows that jobs wait for the offenders. A smaller one may be due to
+/// the shared machine.
 fn is_fair(quiet: &[Duration], busy: &[Duration]) -> bool {
     median(busy.to_vec()) <= median(quiet.to_vec()).max(NOISE) * 10
 }
 
-/// What one master tells of those who ask too much. Its file says it, and it ends with this.
+/// A running `saltern event watch` process, which is killed on drop.
 struct Watching(Child);
 
 impl Drop for Watching {
@@ -301,6 +320,7 @@ impl Drop for Watching {
     }
 }
 
+/// Starts a process that writes the given master's notices about misbehaving peers to `file`.
 fn watch_events(world: &World, master: usize, file: &std::path::Path) -> anyhow::Result<Watching> {
     let fleet = &world.cluster.fleet;
     let child = Command::new(&fleet.binaries().cli)
@@ -312,7 +332,7 @@ fn watch_events(world: &World, master: usize, file: &std::path::Path) -> anyhow:
     Ok(Watching(child))
 }
 
-/// Everything that a master measures.
+/// Returns the raw HTTP response of the given master's `/metrics`.
 fn metrics(world: &World, master: usize) -> anyhow::Result<String> {
     let mut stream =
         std::os::unix::net::UnixStream::connect(world.cluster.fleet.masters[master].socket())?;
@@ -323,16 +343,16 @@ fn metrics(world: &World, master: usize) -> anyhow::Result<String> {
     Ok(text)
 }
 
-/// Where the notices of one master stand.
+/// Returns the path of the file that collects the given master's notices about misbehaving peers.
 fn notices(world: &World, master: usize) -> std::path::PathBuf {
     world.dir.path().join(format!("notices-{}", master + 1))
 }
 
-/// Whether this master has named `who` in an event and counted it in a metric, both with one of
-/// `labels`.
-fn names(world: &World, master: usize, who: &str, labels: &[&str]) -> anyhow::Result<bool> {
-    let told = std::fs::read_to_string(notices(world, master))?.lines().any(|line| {
-        line.contains(&format!("\"who\":\"{who}\""))
+/// Returns whether the master has published an event that names `offender`, and has a non-zero
+/// metric, each with one of `labels` as the reason.
+fn names(world: &World, master: usize, offender: &str, labels: &[&str]) -> anyhow::Result<bool> {
+    let has_event = std::fs::read_to_string(notices(world, master))?.lines().any(|line| {
+        line.contains(&format!("\"who\":\"{offender}\""))
             && labels.iter().any(|label| line.contains(label))
     });
 
@@ -344,15 +364,21 @@ fn names(world: &World, master: usize, who: &str, labels: &[&str]) -> anyhow::Re
                 .next()
                 .is_some_and(|value| value.parse::<f64>().is_ok_and(|value| value > 0.0))
     });
-    Ok(told && counted)
+    Ok(has_event && counted)
 }
 
-/// Waits until one of `masters` has named `who` for one of `labels`.
-async fn named(world: &World, masters: &[usize], who: &str, labels: &[&str]) -> anyhow::Result<()> {
-    let look = async {
+/// Waits until one of `masters` has reported `offender` in an event and a metric, with one of
+/// `labels` as the reason.
+async fn named(
+    world: &World,
+    masters: &[usize],
+    offender: &str,
+    labels: &[&str],
+) -> anyhow::Result<()> {
+    let poll = async {
         loop {
             for master in masters {
-                if names(world, *master, who, labels)? {
+                if names(world, *master, offender, labels)? {
                     return anyhow::Ok(());
                 }
             }
@@ -360,14 +386,14 @@ async fn named(world: &World, masters: &[usize], who: &str, labels: &[&str]) -> 
         }
     };
 
-    let waited = tokio::time::timeout(SETTLE, look).await;
+    let waited = tokio::time::timeout(SETTLE, poll).await;
     waited.with_context(|| {
-        let told = masters
+        let events = masters
             .iter()
             .map(|master| std::fs::read_to_string(notices(world, *master)).unwrap_or_default());
         format!(
-            "waited for {who} to be named for {labels:?}; events:\n{}",
-            told.collect::<Vec<_>>().join("\n")
+            "waited for {offender} to be named for {labels:?}; events:\n{}",
+            events.collect::<Vec<_>>().join("\n")
         )
     })?
 }
@@ -379,8 +405,8 @@ async fn neighbours_of_five_offenders_notice_nothing_and_each_offender_is_named(
         World::of(Wish { masters: 3, minions: 1, master_extra: CALM.into(), ..Wish::default() })
             .await?;
     let mut fleet = swarm::attach(&world, MINIONS, "").await?;
-    let loud = rogue(&world, "rogue-flood").await?;
-    let mute = rogue(&world, "rogue-deaf").await?;
+    let flooding_session = rogue(&world, "rogue-flood").await?;
+    let deaf_session = rogue(&world, "rogue-deaf").await?;
     world.cluster.accept_all(0).await?;
     let _watching: Vec<Watching> = (0..3)
         .map(|master| watch_events(&world, master, &notices(&world, master)))
@@ -390,8 +416,9 @@ async fn neighbours_of_five_offenders_notice_nothing_and_each_offender_is_named(
         world.cluster.fleet.ports().session,
     ));
 
-    let (lead, attack) = watch::channel(false);
-    let testbed = Arc::new(Testbed {
+    // Start four offenders, which wait for the first attack round. The fifth is the real minion.
+    let (attack_switch, attack) = watch::channel(false);
+    let attack_state = Arc::new(Testbed {
         session,
         attack,
         returns: AtomicU64::new(0),
@@ -400,18 +427,19 @@ async fn neighbours_of_five_offenders_notice_nothing_and_each_offender_is_named(
     });
 
     let mut offenders = JoinSet::new();
-    offenders.spawn(flood(Arc::clone(&testbed), loud));
-    offenders.spawn(deaf(Arc::clone(&testbed), mute));
-    offenders.spawn(hog(Arc::clone(&testbed)));
-    offenders.spawn(rubbish(Arc::clone(&testbed)));
+    offenders.spawn(flood(Arc::clone(&attack_state), flooding_session));
+    offenders.spawn(deaf(Arc::clone(&attack_state), deaf_session));
+    offenders.spawn(hog(Arc::clone(&attack_state)));
+    offenders.spawn(rubbish(Arc::clone(&attack_state)));
 
-    // The first jobs warm every path up.
+    // Warm up the masters before measuring their memory.
     round(&world, 0).await?;
     let before = memory(&world);
     let stuck = world.cluster.fleet.minions[0].process.as_ref().context("it runs")?;
     stuck.freeze();
 
-    // It lies in the buffers of the one that stands still, and is over long before that goes on.
+    // Offer the frozen minion a job. The job stays in its socket buffers, and expires long before
+    // the minion is thawed.
     let late = world.dir.path().join("late");
     let touch = Value::String(format!("touch {}", late.display()));
     let stuck = world.cluster.fleet.minions[0].id.clone();
@@ -419,11 +447,13 @@ async fn neighbours_of_five_offenders_notice_nothing_and_each_offender_is_named(
     offered.ttl_ms = Some(3_000);
     let offered = jobs::submit(&mut world.cluster.client(0), &offered).await?.jid;
 
+    // Alternate quiet rounds and attack rounds. Each array holds the latencies of jobs to one
+    // minion, then those of jobs to all.
     let mut quiet = [Vec::new(), Vec::new()];
     let mut busy = [Vec::new(), Vec::new()];
     for number in 0..ROUNDS_MAX {
         for (rounds, is_attack) in [(&mut quiet, false), (&mut busy, true)] {
-            lead.send_replace(is_attack);
+            attack_switch.send_replace(is_attack);
             tokio::time::sleep(Duration::from_millis(300)).await;
             for (rounds, took) in rounds.iter_mut().zip(round(&world, number).await?) {
                 rounds.push(took);
@@ -431,7 +461,7 @@ async fn neighbours_of_five_offenders_notice_nothing_and_each_offender_is_named(
         }
 
         let fair = quiet.iter().zip(&busy).all(|(quiet, busy)| is_fair(quiet, busy));
-        if number + 1 >= ROUNDS_MIN && fair && testbed.did_their_worst() {
+        if number + 1 >= ROUNDS_MIN && fair && attack_state.did_their_worst() {
             break;
         }
     }
@@ -440,24 +470,25 @@ async fn neighbours_of_five_offenders_notice_nothing_and_each_offender_is_named(
     println!(
         "{} returns, {} connections and {} pieces of rubbish meanwhile; \
          masters had {before:?} KiB and have {after:?}",
-        testbed.returns.load(Relaxed),
-        testbed.connections.load(Relaxed),
-        testbed.rubbish.load(Relaxed)
+        attack_state.returns.load(Relaxed),
+        attack_state.connections.load(Relaxed),
+        attack_state.rubbish.load(Relaxed)
     );
 
+    // Latency and memory must have stayed within their limits.
     for (what, quiet, busy) in
         [("one neighbour", &quiet[0], &busy[0]), ("all neighbours", &quiet[1], &busy[1])]
     {
         let usual = median(quiet.clone());
-        let beside = median(busy.clone());
+        let under_attack = median(busy.clone());
         println!(
             "p99 of a job to {what}: {usual:?} usually {quiet:?}, \
-             {beside:?} beside offenders {busy:?}"
+             {under_attack:?} beside offenders {busy:?}"
         );
-        ensure!(is_fair(quiet, busy), "jobs to {what} took {beside:?}, and {usual:?} before");
+        ensure!(is_fair(quiet, busy), "jobs to {what} took {under_attack:?}, and {usual:?} before");
     }
 
-    ensure!(testbed.did_their_worst(), "offenders did less than {WORST:?}");
+    ensure!(attack_state.did_their_worst(), "offenders did less than {WORST:?}");
     for (before, after) in before.iter().zip(&after) {
         ensure!(
             after.saturating_sub(*before) <= GROWTH_KIB,
@@ -468,9 +499,9 @@ async fn neighbours_of_five_offenders_notice_nothing_and_each_offender_is_named(
     let hog = HOG.to_string();
     let rubbish = RUBBISH.to_string();
 
-    // Four of them are at the first master. The fifth is where it went when it came, which is not
-    // for the test to say.
-    for (masters, who, labels) in [
+    // Every offender must be reported. Four are at the first master, and the frozen minion chose
+    // its master itself.
+    for (masters, offender, labels) in [
         (&[0][..], "rogue-flood", vec!["session_rate"]),
         (&[0], "rogue-deaf", vec!["session_unread", "session_rate"]),
         (
@@ -481,7 +512,7 @@ async fn neighbours_of_five_offenders_notice_nothing_and_each_offender_is_named(
         (&[0], rubbish.as_str(), vec!["bad_greeting"]),
         (&[0, 1, 2], stuck.as_str(), vec!["session_silent"]),
     ] {
-        named(&world, masters, who, &labels).await?;
+        named(&world, masters, offender, &labels).await?;
     }
 
     let view = jobs::wait(&mut world.cluster.client(0), offered, SETTLE).await?;
@@ -491,12 +522,14 @@ async fn neighbours_of_five_offenders_notice_nothing_and_each_offender_is_named(
         view.missing
     );
 
+    // After it is thawed, the minion works again but does not run the expired job.
     world.cluster.fleet.minions[0].process.as_ref().context("it runs")?.thaw();
     let ping = jobs::job(TargetKind::Glob, &stuck, "test.ping", &[]);
     time(&world, 0, &ping, 1).await.context("it goes on")?;
     let view = jobs::look_up(&mut world.cluster.client(0), offered).await?;
     ensure!(!late.exists() && view.returns.is_empty(), "it ran what was over: {:?}", view.returns);
 
+    // No well-behaved minion lost its session.
     let figures = fleet.figures().await?;
     ensure!(figures.ready == MINIONS && figures.lost == 0, "the fleet noticed: {figures:?}");
     fleet.quit().await?;

@@ -1,5 +1,5 @@
-//! What a limited operator reads, what one minion reads of another, and that revoking and signing
-//! out end access.
+//! Access control: the data that a limited token can read, the mine data that minions can read from
+//! each other, and the end of access after a revocation or a sign-out.
 
 use crate::cli::api::{saltern, text};
 use crate::support::shell::{Shell, judge};
@@ -18,37 +18,39 @@ use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 use tokio_rustls::client::TlsStream;
 
-/// How long anything may take on a machine that does much else.
+/// The timeout for each wait in these tests, generous enough for a busy machine.
 const PATIENCE: Duration = Duration::from_secs(120);
 
-/// What stands in a job of the other minion.
+/// A value in a job and in the mine of minion-2, which a token limited to minion-1 must never see.
 const SECRET: &str = "hunter2-of-minion-2";
 
-/// Makes a token with `arguments`.
+/// Runs `saltern token create` with `arguments`, and returns the new token.
 fn token(world: &World, arguments: &[&str]) -> anyhow::Result<String> {
     let made = world.saltern(&[0], &[&["token", "create"][..], arguments].concat())?;
     ensure!(made.status.success(), "{}", said(&made));
     Ok(text(&made))
 }
 
-/// The job that was started, from the last word of what `saltern run --async` says.
-fn jid_in(said: &str) -> anyhow::Result<JobId> {
-    Ok(said.split_whitespace().last().context("it says something")?.parse()?)
+/// Parses the job id from the output of `saltern run --async`, in which it is the last word.
+fn jid_in(output: &str) -> anyhow::Result<JobId> {
+    Ok(output.split_whitespace().last().context("it says something")?.parse()?)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn targets_bound_what_is_read_and_mine_values_have_readers() -> anyhow::Result<()> {
     let world = World::up(1, 2).await?;
-    let root = |arguments: &[&str]| -> anyhow::Result<String> {
+    let as_admin = |arguments: &[&str]| -> anyhow::Result<String> {
         let output = world.saltern(&[0], arguments)?;
         ensure!(output.status.success(), "{arguments:?}: {}", said(&output));
         Ok(text(&output))
     };
-    let jid = root(&["run", "minion-2", "test.echo", SECRET, "--async"])?;
+
+    // Put the secret into a job of minion-2, and into a mine value that only minion-2 may read.
+    let jid = as_admin(&["run", "minion-2", "test.echo", SECRET, "--async"])?;
     let jid = jid_in(&jid)?.to_string();
     jobs::wait(&mut world.cluster.client(0), jid.parse()?, PATIENCE).await?;
 
-    root(&[
+    as_admin(&[
         "run",
         "minion-2",
         "mine.send",
@@ -58,8 +60,16 @@ async fn targets_bound_what_is_read_and_mine_values_have_readers() -> anyhow::Re
         "allow_tgt=minion-2",
     ])?;
 
-    root(&["run", "minion-2", "mine.send", "open", "for-all-minions", "mine_function=test.echo"])?;
+    as_admin(&[
+        "run",
+        "minion-2",
+        "mine.send",
+        "open",
+        "for-all-minions",
+        "mine_function=test.echo",
+    ])?;
 
+    // Tokens limited to minion-1 get lists without minion-2, and direct reads are refused.
     let operator = ["ci", "--role", "operator", "--function", "test.*", "--target", "minion-1"];
     let viewer = ["eve", "--role", "viewer", "--target", "minion-1"];
     for token in [token(&world, &operator)?, token(&world, &viewer)?] {
@@ -70,9 +80,15 @@ async fn targets_bound_what_is_read_and_mine_values_have_readers() -> anyhow::Re
             &["mine", "get", "*", "api_key", "-o", "json"],
         ] {
             let output = saltern(&world, 0, &token, arguments)?;
-            let told = said(&output);
-            ensure!(output.status.code().is_some_and(|code| code != 77), "{arguments:?}: {told}");
-            ensure!(!told.contains("minion-2") && !told.contains(SECRET), "{arguments:?}: {told}");
+            let printed = said(&output);
+            ensure!(
+                output.status.code().is_some_and(|code| code != 77),
+                "{arguments:?}: {printed}"
+            );
+            ensure!(
+                !printed.contains("minion-2") && !printed.contains(SECRET),
+                "{arguments:?}: {printed}"
+            );
         }
 
         let own = saltern(&world, 0, &token, &["minion", "list", "-o", "json"])?;
@@ -80,25 +96,30 @@ async fn targets_bound_what_is_read_and_mine_values_have_readers() -> anyhow::Re
 
         for arguments in [&["job", "show", &jid][..], &["minion", "show", "minion-2"], &["audit"]] {
             let output = saltern(&world, 0, &token, arguments)?;
-            let told = said(&output);
+            let printed = said(&output);
             let refused =
-                output.status.code() == Some(77) && told.contains("its targets are minion-1");
-            ensure!(refused && !told.contains(SECRET), "{arguments:?}: {told}");
+                output.status.code() == Some(77) && printed.contains("its targets are minion-1");
+            ensure!(refused && !printed.contains(SECRET), "{arguments:?}: {printed}");
         }
     }
 
-    // One minion reads what another lets it read.
+    // A minion reads another's mine value only if `allow_tgt` permits that or is not set.
     let read =
-        |minion: &str, name: &str| root(&["run", minion, "mine.get", "*", name, "-o", "json"]);
+        |minion: &str, name: &str| as_admin(&["run", minion, "mine.get", "*", name, "-o", "json"]);
     ensure!(read("minion-2", "api_key")?.contains(SECRET), "its own reader does");
     ensure!(!read("minion-1", "api_key")?.contains(SECRET), "no other minion does");
     ensure!(read("minion-1", "open")?.contains("for-all-minions"), "without readers, all do");
-    ensure!(root(&["mine", "get", "*", "api_key", "-o", "json"])?.contains(SECRET), "operators do");
+    ensure!(
+        as_admin(&["mine", "get", "*", "api_key", "-o", "json"])?.contains(SECRET),
+        "operators do"
+    );
     Ok(())
 }
 
-/// Sends `head` and `body` to the operators' port as any machine of the network can; the whole
-/// answer.
+/// Sends an HTTP request to the first master's API port over TLS, as any host on the network can.
+/// `head` is the request line with any headers. Returns the raw response.
+///
+/// Fails if the connection or the exchange fails. An HTTP error status is not a failure.
 pub async fn ask(world: &World, head: &str, body: &str) -> anyhow::Result<String> {
     let testbed = Testbed::new(&world.cluster.fleet, world.cluster.ca_fingerprint.parse()?);
     Ok(Speaker::new(&testbed)?
@@ -107,21 +128,25 @@ pub async fn ask(world: &World, head: &str, body: &str) -> anyhow::Result<String
         .1)
 }
 
+/// Sends an HTTP request to the first master's API port, and returns the connection without reading
+/// the response.
 async fn send(world: &World, head: &str, body: &str) -> anyhow::Result<TlsStream<TcpStream>> {
     let testbed = Testbed::new(&world.cluster.fleet, world.cluster.ca_fingerprint.parse()?);
     Speaker::new(&testbed)?.send(testbed.targets[0].api, head, body, &mut Dice::new(1, 1)).await
 }
 
-/// What the master still says until it closes the connection.
+/// Reads from the stream until the master closes it, and returns the text. Fails on timeout.
 async fn rest_of(mut stream: TlsStream<TcpStream>) -> anyhow::Result<String> {
-    let mut answer = Vec::new();
-    // Some servers end a TLS connection without saying so.
-    let _ = tokio::time::timeout(PATIENCE, stream.read_to_end(&mut answer)).await?;
-    Ok(String::from_utf8_lossy(&answer).into_owned())
+    let mut response = Vec::new();
+    // Ignore read errors, because some servers close the connection without a TLS close
+    // notification.
+    let _ = tokio::time::timeout(PATIENCE, stream.read_to_end(&mut response)).await?;
+    Ok(String::from_utf8_lossy(&response).into_owned())
 }
 
-fn status(answer: &str) -> &str {
-    answer.split(' ').nth(1).unwrap_or_default()
+/// Returns the status code of a raw HTTP response.
+fn status(response: &str) -> &str {
+    response.split(' ').nth(1).unwrap_or_default()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -129,10 +154,12 @@ async fn what_was_revoked_or_signed_out_of_is_over() -> anyhow::Result<()> {
     let mut world = World::up(1, 1).await?;
     let bearer = token(&world, &["ci", "--role", "operator", "--function", "*", "--target", "*"])?;
 
-    let with = |token: &str| format!("GET /metrics HTTP/1.1\r\nAuthorization: Bearer {token}");
+    // Metrics require a token.
+    let metrics_request =
+        |token: &str| format!("GET /metrics HTTP/1.1\r\nAuthorization: Bearer {token}");
     assert_eq!(status(&ask(&world, "GET /metrics HTTP/1.1", "").await?), "401");
     ensure!(
-        ask(&world, &with(&bearer), "").await?.contains("# EOF"),
+        ask(&world, &metrics_request(&bearer), "").await?.contains("# EOF"),
         "any token holder reads them"
     );
 
@@ -141,40 +168,42 @@ async fn what_was_revoked_or_signed_out_of_is_over() -> anyhow::Result<()> {
     assert_eq!(status(&signed_in), "303", "{signed_in}");
 
     let cookie = format!("Cookie: __Host-saltern={}", between(&signed_in, "__Host-saltern=", ";")?);
-    let look = format!("GET /ui/jobs HTTP/1.1\r\n{cookie}");
-    let page = ask(&world, &look, "").await?;
+    let jobs_request = format!("GET /ui/jobs HTTP/1.1\r\n{cookie}");
+    let page = ask(&world, &jobs_request, "").await?;
     assert_eq!(status(&page), "200");
 
+    // Open an event stream with the cookie, then sign out.
     let form = between(&page, "action=\"/ui/logout\"", "</form>")?;
     let key = between(between(form, "name=\"form_key\"", ">")?, "value=\"", "\"")?;
     let mut events =
         send(&world, &format!("GET /ui/stream/events HTTP/1.1\r\n{cookie}"), "").await?;
-    let mut begun = [0; 12];
-    events.read_exact(&mut begun).await?;
-    assert_eq!(&begun, b"HTTP/1.1 200");
+    let mut status_line = [0; 12];
+    events.read_exact(&mut status_line).await?;
+    assert_eq!(&status_line, b"HTTP/1.1 200");
 
-    let left =
+    let signed_out =
         ask(&world, &format!("POST /ui/logout HTTP/1.1\r\n{cookie}"), &format!("form_key={key}"))
             .await?;
-    assert_eq!(status(&left), "303", "{left}");
+    assert_eq!(status(&signed_out), "303", "{signed_out}");
 
+    // The stream is closed, and the copied cookie no longer works.
     rest_of(events).await.context("the stream outlives the session")?;
-    let again = ask(&world, &look, "").await?;
+    let again = ask(&world, &jobs_request, "").await?;
     ensure!(
         status(&again) == "303" && again.contains("/ui/login"),
         "the copy still opens the page: {again}"
     );
 
-    // A job waits for a minion that is away; its token is revoked before that comes back.
+    // Queue a job for an offline minion, and revoke the job's token before the minion returns.
     world.cluster.fleet.minions[0].process.take().context("it runs")?.kill();
 
     let mark = world.dir.path().join("ran");
-    let order = format!("touch {}", mark.display());
+    let touch_command = format!("touch {}", mark.display());
     let queued = saltern(
         &world,
         0,
         &bearer,
-        &["run", "minion-1", "cmd.run", &order, "--queue", "1h", "--async"],
+        &["run", "minion-1", "cmd.run", &touch_command, "--queue", "1h", "--async"],
     )?;
 
     ensure!(queued.status.success(), "{}", said(&queued));
@@ -182,6 +211,7 @@ async fn what_was_revoked_or_signed_out_of_is_over() -> anyhow::Result<()> {
     let revoked = world.saltern(&[0], &["token", "revoke", "ci"])?;
     ensure!(revoked.status.success(), "{}", said(&revoked));
 
+    // The job is killed instead of being delivered.
     world.cluster.fleet.start_minion(0)?;
     world.cluster.wait_for_connected(0, 1).await?;
     jobs::run(&mut world.cluster.client(0), &jobs::for_all("test.ping", &[]), PATIENCE).await?;
@@ -203,19 +233,19 @@ async fn a_token_runs_a_function_with_the_arguments_that_it_was_given_only() -> 
         &world,
         &["ci", "--role", "operator", "--function", "mine.send", "--call", call, "--target", "*"],
     )?;
-    let run = |words: &[&str]| {
-        saltern(&world, 0, &bearer, &[&["run", "-t", "120", "minion-1"], words].concat())
+    let run = |arguments: &[&str]| {
+        saltern(&world, 0, &bearer, &[&["run", "-t", "120", "minion-1"], arguments].concat())
     };
     judge("allowed", &run(&["cmd.run", "echo hello", "timeout=100"])?, 0, &["hello"])?;
 
-    for words in [
+    for arguments in [
         &["cmd.run", "echo a; id"][..],
         &["cmd.run", "echo a", "shell=/bin/x"],
         &["mine.send", "cmd.run", "id"],
     ] {
         judge(
             "forbidden",
-            &run(words)?,
+            &run(arguments)?,
             77,
             &["with these arguments: it may run cmd.run(echo [a-z]+, timeout=[0-9]*)"],
         )?;
@@ -229,6 +259,9 @@ async fn the_deepest_value_and_hidden_letters_come_out_of_every_client_harmlessl
 -> anyhow::Result<()> {
     let world = World::up(1, 1).await?;
     let shell = Shell::of(&world)?;
+
+    // Store a value at the nesting limit of 64, with a terminal escape and a bidirectional override
+    // in it.
     let deep = |depth: usize| {
         format!("'{}\"in\\u009b\\u202eside\"{}'", "[".repeat(depth), "]".repeat(depth))
     };
@@ -236,6 +269,7 @@ async fn the_deepest_value_and_hidden_letters_come_out_of_every_client_harmlessl
     let jid = shell.start(&format!("minion-1 grains.setval deep {}", deep(64)))?;
     shell.until(&format!("salt-run jobs.exit_success {jid} | grep True"))?;
 
+    // No output format may print those two characters unescaped.
     for format in ["nested", "json", "yaml", "txt", "raw", "newline_values_only"] {
         let shown = shell.run(&format!("salt-run jobs.lookup_jid {jid} --out={format}"))?;
         ensure!(
@@ -277,20 +311,25 @@ async fn the_audit_log_leaves_as_a_file_and_by_syslog_also_what_was_done_while_t
         shell.until(&format!("grep 'token.create.*{name}' {file}"))?;
     }
 
+    // Rotate the file and start syslog only now. The new file gets only new entries, while syslog
+    // also gets those that it missed.
     world.kill_master(0)?;
     shell.run(&format!("mv {file} {file}.1"))?;
     let syslog = tokio::net::UnixDatagram::bind(&socket)?;
     world.start_master(0)?;
     shell.until("saltern config set job_ttl_ms 77777")?;
     shell.until(&format!("grep 77777 {file} && ! grep first {file}"))?;
-    let mut heard = String::new();
+    let mut received = String::new();
     let mut bytes = [0; 4096];
-    while !heard.contains("77777") {
+    while !received.contains("77777") {
         let len = tokio::time::timeout(PATIENCE, syslog.recv(&mut bytes)).await??;
-        heard += std::str::from_utf8(&bytes[..len])?;
+        received += std::str::from_utf8(&bytes[..len])?;
     }
 
-    ensure!(heard.starts_with("<85>saltern-audit: {") && heard.contains("first"), "{heard}");
+    ensure!(
+        received.starts_with("<85>saltern-audit: {") && received.contains("first"),
+        "{received}"
+    );
     Ok(())
 }
 
@@ -306,6 +345,8 @@ async fn a_token_is_proved_without_a_quorum_and_its_proof_opens_no_other_connect
     for token in [bootstrap.trim(), &made] {
         let listed = saltern(&world, 0, token, &["key", "list"])?;
         ensure!(listed.status.success(), "{}", said(&listed));
+
+        // A proof is bound to one TLS connection, so another connection must refuse it.
         let other = send(&world, "GET /livez HTTP/1.1", "").await?;
         let binding = ChannelBinding(other.get_ref().1.export_keying_material(
             [0; 32],

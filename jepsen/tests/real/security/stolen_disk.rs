@@ -1,6 +1,6 @@
-//! The disk of one master was copied. Once that master is removed, the copy is worth nothing: not
-//! with the real masters away, not to a minion that was off since before, and not after the cluster
-//! was recovered from the loss of the others, or restored.
+//! A thief has copied the disk of one master. The copy must be worthless once that master is
+//! removed, or the cluster is recovered or restored. This holds even while the real masters are
+//! offline, and even for a minion that has been switched off since before the change.
 
 use crate::support::backup_steps::{master_command, restore, save};
 use anyhow::{Context, ensure};
@@ -14,28 +14,30 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-/// Sessions that each minion opens with the thief before it is believed that they lead to nothing.
-/// Every other one brings a forged proof.
+/// The number of sessions that each minion must open with the thief before the test concludes that
+/// the minion does not obey. The thief presents a forged proof in every other session.
 const VISITS: u64 = 3;
 
-/// The master whose disk is copied.
+/// The index of the master whose disk is copied.
 const STOLEN: usize = 2;
 
-/// Copies the data directory of a master that is switched off for it.
+/// Stops the master `STOLEN`, copies its data directory, and starts it again. Returns the path of
+/// the copy.
 async fn steal(world: &mut World) -> anyhow::Result<PathBuf> {
     world.kill_master(STOLEN)?;
     let data = world.cluster.fleet.masters[STOLEN].data();
-    let loot = world.dir.path().join("loot");
-    let copied = Command::new("cp").arg("-r").arg(&data).arg(&loot).output()?;
+    let stolen_dir = world.dir.path().join("loot");
+    let copied = Command::new("cp").arg("-r").arg(&data).arg(&stolen_dir).output()?;
     ensure!(copied.status.success(), "{}", said(&copied));
 
     world.start_master(STOLEN)?;
     world.cluster.wait_for_voters(3).await?;
-    Ok(loot)
+    Ok(stolen_dir)
 }
 
-/// The first minion has worked for a master that knows how things are now, and so knows it too. One
-/// that is cut off from all of them at that moment obeys whom it knows for up to a day (ADR 0036).
+/// Pings minion-1 through an up-to-date master, which ensures that the minion has the current
+/// master list. A minion that is cut off from all masters during the change obeys the masters that
+/// it knows for up to a day (ADR 0036).
 async fn heard(world: &World) -> anyhow::Result<()> {
     let mut job = jobs::for_all("test.ping", &[]);
     job.target.expression = "minion-1".into();
@@ -44,45 +46,53 @@ async fn heard(world: &World) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// With every real master away, the thief comes up where the stolen one was. Both minions come to
-/// it, the one that ran all the time and the one that starts now (`visitors`: unless a higher
-/// generation has the first one refuse it at once); neither obeys. Then the masters `back` return,
-/// and both minions work for them.
+/// Checks that no minion obeys a thief that serves the disk copy `stolen_dir` at the stolen
+/// master's address.
+///
+/// The `real_masters` are stopped meanwhile. Minion-1 has been running all along, and minion-2
+/// starts now. `visitors` is the number of minions expected to open sessions with the thief: two,
+/// or one if minion-1 knows a newer generation and so refuses the thief at once. Afterwards the
+/// real masters restart, and both minions must work for them.
 async fn gets_nothing(
     world: &mut World,
-    loot: &Path,
-    back: &[usize],
+    stolen_dir: &Path,
+    real_masters: &[usize],
     visitors: usize,
 ) -> anyhow::Result<()> {
-    for number in back {
+    for number in real_masters {
         world.kill_master(*number)?;
     }
 
+    // The thief sends every minion a command that would create `mark`.
     let mark = world.dir.path().join("owned");
     let fleet = &mut world.cluster.fleet;
     let address = Address::new(fleet.masters[STOLEN].address.to_string(), fleet.ports().session);
-    let thief = Thief::come_up(loot, address, format!("touch {}", mark.display())).await?;
+    let thief = Thief::come_up(stolen_dir, address, format!("touch {}", mark.display())).await?;
     fleet.start_minion(1)?;
-    let came = async {
+    let enough_visits = async {
         while thief.visits().values().filter(|visits| **visits >= VISITS).count() < visitors {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };
-    let all = tokio::time::timeout(SETTLE * 4, came).await;
+    let all = tokio::time::timeout(SETTLE * 4, enough_visits).await;
     all.with_context(|| format!("the minions do not come to the thief: {:?}", thief.visits()))?;
     ensure!(!mark.exists(), "a minion ran a command of the thief");
 
+    // Bring the real masters back.
     drop(thief);
     let clock = SystemClock::new();
     let began = clock.monotonic();
-    for number in back {
+    for number in real_masters {
         world.start_master(*number)?;
     }
 
-    world.cluster.wait_for_connected(back[0], 2).await?;
-    let view =
-        jobs::run(&mut world.cluster.client(back[0]), &jobs::for_all("test.ping", &[]), SETTLE)
-            .await?;
+    world.cluster.wait_for_connected(real_masters[0], 2).await?;
+    let view = jobs::run(
+        &mut world.cluster.client(real_masters[0]),
+        &jobs::for_all("test.ping", &[]),
+        SETTLE,
+    )
+    .await?;
     println!(
         "both minions work for the real masters again {:?} after those were started",
         clock.monotonic() - began
@@ -94,7 +104,7 @@ async fn gets_nothing(
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_copied_disk_of_a_removed_master_gets_nothing() -> anyhow::Result<()> {
     let mut world = World::up(3, 2).await?;
-    let loot = steal(&mut world).await?;
+    let stolen_dir = steal(&mut world).await?;
     world.cluster.fleet.minions[1].process.take().context("it runs")?.kill();
     let name = world.cluster.fleet.masters[STOLEN].name.clone();
     let removed = world.saltern(&[0], &["cluster", "remove", &name, "--yes"])?;
@@ -103,10 +113,11 @@ async fn a_copied_disk_of_a_removed_master_gets_nothing() -> anyhow::Result<()> 
     world.kill_master(STOLEN)?;
     heard(&world).await?;
 
-    // The shipped commands want the root key, and that of another cluster does not do.
+    // Recovering from the copy requires the root key, and the root key of another cluster is
+    // refused.
     let status =
         world.cluster.client(0).get::<ClusterStatus>("/v1/cluster/status", "").await?.value;
-    let dir = loot.display().to_string();
+    let dir = stolen_dir.display().to_string();
     let own = world.dir.path().join("own.key").display().to_string();
     let cluster = status.cluster.to_string();
     let secret = world.cluster.fleet.root_key()[3].clone();
@@ -124,13 +135,13 @@ async fn a_copied_disk_of_a_removed_master_gets_nothing() -> anyhow::Result<()> 
         said(&refused)
     );
 
-    gets_nothing(&mut world, &loot, &[0, 1], 2).await
+    gets_nothing(&mut world, &stolen_dir, &[0, 1], 2).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_copied_disk_from_before_a_recovery_gets_nothing() -> anyhow::Result<()> {
     let mut world = World::up(3, 2).await?;
-    let loot = steal(&mut world).await?;
+    let stolen_dir = steal(&mut world).await?;
     world.cluster.fleet.minions[1].process.take().context("it runs")?.kill();
     let status =
         world.cluster.client(0).get::<ClusterStatus>("/v1/cluster/status", "").await?.value;
@@ -138,30 +149,35 @@ async fn a_copied_disk_from_before_a_recovery_gets_nothing() -> anyhow::Result<(
         world.kill_master(number)?;
     }
 
-    let words = ["recover", "apply", "--confirm", &status.cluster.to_string()].map(str::to_owned);
-    let words: Vec<String> = words.into_iter().chain(world.cluster.fleet.root_key()).collect();
-    let applied = master_command(&world, 0, &words.iter().map(String::as_str).collect::<Vec<_>>())?;
+    let arguments =
+        ["recover", "apply", "--confirm", &status.cluster.to_string()].map(str::to_owned);
+    let arguments: Vec<String> =
+        arguments.into_iter().chain(world.cluster.fleet.root_key()).collect();
+    let applied =
+        master_command(&world, 0, &arguments.iter().map(String::as_str).collect::<Vec<_>>())?;
     ensure!(applied.status.success(), "{}", said(&applied));
 
     world.start_master(0)?;
     world.cluster.wait_for_serving(0, SETTLE).await?;
     world.cluster.wait_for_connected(0, 1).await?;
     heard(&world).await?;
+
+    // Recovery must have replaced the state secret.
     let secret = |dir: &Path| std::fs::read(dir.join("state.secret"));
     ensure!(
-        secret(&loot)? != secret(&world.cluster.fleet.masters[0].data())?,
+        secret(&stolen_dir)? != secret(&world.cluster.fleet.masters[0].data())?,
         "the thief has the state secret"
     );
 
-    // It is the one in force: join tokens are derived from that.
+    // The new secret is in force, because join tokens are derived from it.
     world.cluster.join_token(1).await?;
-    gets_nothing(&mut world, &loot, &[0], 1).await
+    gets_nothing(&mut world, &stolen_dir, &[0], 1).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_copied_disk_from_before_a_restore_gets_nothing() -> anyhow::Result<()> {
     let mut world = World::up(3, 2).await?;
-    let loot = steal(&mut world).await?;
+    let stolen_dir = steal(&mut world).await?;
     world.cluster.fleet.minions[1].process.take().context("it runs")?.kill();
     let archive = world.dir.path().join("backup.archive");
     save(&world, &[0], &archive)?;
@@ -175,5 +191,5 @@ async fn a_copied_disk_from_before_a_restore_gets_nothing() -> anyhow::Result<()
     world.cluster.wait_for_serving(0, SETTLE).await?;
     world.cluster.wait_for_connected(0, 1).await?;
     heard(&world).await?;
-    gets_nothing(&mut world, &loot, &[0], 1).await
+    gets_nothing(&mut world, &stolen_dir, &[0], 1).await
 }

@@ -1,8 +1,8 @@
-//! Plans on hosts that have moved or were away, drift, deployments, and new machines that bring
-//! themselves up.
+//! Plans (`saltern plan` and `saltern apply`) on hosts that changed or were offline in between,
+//! drift reports, deployments, and new minions that enrol and configure themselves.
 //!
-//! Each minion's directory stands for its `/`; what was done is read there. With
-//! `SALTERN_SCREENSHOTS=DIR` the pages are photographed.
+//! Each minion's directory serves as its root directory, and the test checks the results there. Set
+//! `SALTERN_SCREENSHOTS=DIR` to save screenshots of the web UI.
 
 use crate::support::shell::Shell;
 use anyhow::{Context, ensure};
@@ -10,6 +10,8 @@ use saltern_jepsen::real::browser::Browser;
 use saltern_jepsen::real::{Wish, World};
 use std::path::Path;
 
+/// The main SLS file. It manages three files, and appends `shop.conf` to the file `reloads`
+/// whenever that changes.
 const SHOP: &str = "\
 /shop.conf:
   file.managed: [source: salt://shop.conf]
@@ -27,7 +29,8 @@ reload:
 {% endif %}
 ";
 
-/// The command does what no look can foresee, as the scripts of a package do.
+/// An SLS file whose command has effects that no dry run can predict, like the scripts of a
+/// package.
 const SURPRISE: &str = "\
 install:
   cmd.run: [name: 'cd {{ opts.state_root }} && echo theirs | tee default-site new > colour', onlyif: 'true']
@@ -38,8 +41,11 @@ install:
   file.managed: [contents: ours]
 ";
 
+/// The message for a state that is refused because the host changed after planning.
 const MOVED: &str = "Refused: the host has changed since the plan was made; make a new plan";
 
+/// A test cluster of three masters and five minions. Its methods are the steps of one test, and
+/// build on each other.
 struct Fixture {
     world: World,
     shell: Shell,
@@ -48,19 +54,21 @@ struct Fixture {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_plan_does_what_it_said_and_absent_minions_catch_up() -> anyhow::Result<()> {
     let world = World::masters_of(Wish { masters: 3, minions: 5, ..Wish::default() }).await?;
-    let mut fixture = Fixture { shell: Shell::of(&world)?, world };
-    fixture.new_machines_bring_themselves_up()?;
-    let plan = fixture.a_plan_tells_drift_from_what_is_intended()?;
-    fixture.the_pages_show_it(&plan)?;
-    fixture.world.kill_master(fixture.world.leader(0).await?)?;
-    fixture.what_has_moved_is_refused(&plan)?;
-    fixture.an_absent_minion_gets_the_newest_deployment()?;
-    fixture.what_the_run_itself_brings_about_is_refused()?;
-    fixture.rights_are_judged_on_the_plans_own_call()?;
-    fixture.mistakes_are_named(&plan)
+    let mut scenario = Fixture { shell: Shell::of(&world)?, world };
+    scenario.new_machines_bring_themselves_up()?;
+    let plan = scenario.a_plan_tells_drift_from_what_is_intended()?;
+    scenario.the_pages_show_it(&plan)?;
+    scenario.world.kill_master(scenario.world.leader(0).await?)?;
+    scenario.what_has_moved_is_refused(&plan)?;
+    scenario.an_absent_minion_gets_the_newest_deployment()?;
+    scenario.what_the_run_itself_brings_about_is_refused()?;
+    scenario.rights_are_judged_on_the_plans_own_call()?;
+    scenario.mistakes_are_named(&plan)
 }
 
 impl Fixture {
+    /// Starts five new minions, and checks that they enrol and apply the highstate without an
+    /// operator. Four use an enrolment token, and one uses autosign by grain.
     fn new_machines_bring_themselves_up(&mut self) -> anyhow::Result<()> {
         let colour = "{{ grains.get('colour', 'red') }}\n";
         std::fs::create_dir(self.world.dir.path().join("salt"))?;
@@ -97,9 +105,12 @@ impl Fixture {
             }
 
             cluster.fleet.start_minion(number)?;
+
+            // Later restarts of the minion must not apply the highstate again.
             cluster.fleet.minions[number].environment.remove("SALTERN_MINION_STARTUP_STATES");
         }
 
+        // All minions have converged, and the enrolment token is used up.
         self.shell.until("cat $LAB/minion-{1..5}/reloads")?;
         self.says("saltern drift '*' -t 120", 0, &["Minions: 5 unchanged."])?;
         self.says("saltern enrolment list", 0, &["There is no enrolment token"])?;
@@ -107,6 +118,9 @@ impl Fixture {
         self.run("test $(saltern job list -o ndjson | grep -c startup_states) = 5").map(drop)
     }
 
+    /// Edits files on minion-1 and pushes a new `shop.conf`. Checks that a plan distinguishes the
+    /// drift from the intended change and modifies nothing. Leaves minion-5 stopped, and returns
+    /// the plan's id.
     fn a_plan_tells_drift_from_what_is_intended(&mut self) -> anyhow::Result<String> {
         self.run("echo '<i>mine' | tee minion-1/colour > minion-1/shop.conf")?;
         self.push("two")?;
@@ -135,6 +149,8 @@ impl Fixture {
         Ok(plan)
     }
 
+    /// Checks that the web UI shows the plan, one minion's result and the drift, on a wide light
+    /// screen and on a narrow dark one.
     fn the_pages_show_it(&self, plan: &str) -> anyhow::Result<()> {
         let mut browser = Browser::start()?;
         let base = self.address(0);
@@ -144,15 +160,16 @@ impl Fixture {
         browser.type_in(&self.run("cat master-1/data/api.token")?)?;
         browser.press("Enter")?;
         browser.wait_for("Signed in as")?;
+
         let pages = [
             ("plan", format!("jobs/{jid}"), "3 minions: minion-2 minion-3 minion-4"),
             ("run", format!("jobs/{jid}/minion-1"), "shop.sls:6"),
             ("drift", "drift".into(), "overwrites drift"),
         ];
 
-        for (name, path, says) in pages {
+        for (name, path, expected) in pages {
             browser.open(&format!("{base}/ui/{path}"))?;
-            [says, "-<i>mine"].iter().try_for_each(|text| browser.wait_for(text))?;
+            [expected, "-<i>mine"].iter().try_for_each(|text| browser.wait_for(text))?;
 
             for (is_dark, width) in [(false, 1280), (true, 390)] {
                 browser.look(is_dark, width)?;
@@ -172,8 +189,11 @@ impl Fixture {
         Ok(())
     }
 
-    /// Meanwhile the leader has died and the tree has moved on. So have 2 and 3; 4 is away now, and
-    /// 5 answered too late.
+    /// Applies `plan` after the leader has died and a newer state tree was pushed. Checks that
+    /// exactly the states that no longer match the plan are refused.
+    ///
+    /// Minion-2 and minion-3 have changed since planning, minion-4 is offline now, and minion-5 was
+    /// offline when the plan was made.
     fn what_has_moved_is_refused(&mut self, plan: &str) -> anyhow::Result<()> {
         self.push("three")?;
         self.world.cluster.fleet.start_minion(4)?;
@@ -191,6 +211,8 @@ impl Fixture {
         ];
 
         self.says(&format!("saltern apply {plan} --queue 1h -t 1"), 1, &entries)?;
+
+        // Minion-4 applies the queued plan when it reconnects. A second apply changes nothing more.
         self.world.cluster.fleet.start_minion(3)?;
         self.shell.until("grep two $LAB/minion-4/reloads")?;
         self.says(
@@ -202,6 +224,8 @@ impl Fixture {
         self.holds("hidden", "two two mine two one")?;
         self.holds("colour", "red mine red red red")?;
         self.holds("reloads", "one,two one one,two one,two one")?;
+
+        // The drift that the plan fixed is no longer reported.
         let socket = self.world.cluster.fleet.masters[self.survivor()].socket();
         let drift = self.says(
             &format!("curl -s --unix-socket {} http://m/v1/drift", socket.display()),
@@ -210,6 +234,7 @@ impl Fixture {
         )?;
         ensure!(!drift.contains("/colour"), "mended drift is still shown: {drift}");
 
+        // A plan is also refused if a new grain gives the minion additional states.
         let plan = self.plan("minion-1", 0, &[])?;
         self.run("salt minion-1 grains.setval extra true")?;
 
@@ -221,6 +246,8 @@ impl Fixture {
         .map(drop)
     }
 
+    /// Checks that a minion that missed two deployments applies only the newer one, with the files
+    /// of that deployment and not those of a later push.
     fn an_absent_minion_gets_the_newest_deployment(&mut self) -> anyhow::Result<()> {
         self.stop(5)?;
         let first =
@@ -237,6 +264,8 @@ impl Fixture {
         self.holds("reloads", "one,two one one,two one,two,three,four one,four")
     }
 
+    /// Checks that states are refused if an earlier command of the same run has changed their files
+    /// in a way that the plan did not show.
     fn what_the_run_itself_brings_about_is_refused(&self) -> anyhow::Result<()> {
         let plan = self.plan(
             "minion-1 surprise",
@@ -249,6 +278,8 @@ impl Fixture {
             .map(drop)
     }
 
+    /// Checks that a limited token may apply a plan only on its own targets, and only if it could
+    /// have made the call that created the plan.
     fn rights_are_judged_on_the_plans_own_call(&self) -> anyhow::Result<()> {
         self.run(
             "umask 077; saltern token create ci --role operator --function 'state.*plan' --target \
@@ -273,8 +304,9 @@ impl Fixture {
         self.says(&format!("{limited} apply {plain} minion-4 -b 1"), 0, &["+five"]).map(drop)
     }
 
+    /// Checks the exit codes and error messages for invalid commands and minion settings.
     fn mistakes_are_named(&self, plan: &str) -> anyhow::Result<()> {
-        for (line, code, says) in [
+        for (line, code, message) in [
             (
                 "apply yesterday",
                 64,
@@ -303,10 +335,10 @@ impl Fixture {
                 "`saltern enrolment list` shows those there are",
             ),
         ] {
-            self.says(&format!("saltern {line}"), code, &[says])?;
+            self.says(&format!("saltern {line}"), code, &[message])?;
         }
 
-        for (setting, says) in
+        for (setting, message) in
             [("ENROLMENT_TOKEN", "it is sle_ and 64"), ("STARTUP_STATES", "sls with sls_list")]
         {
             self.says(
@@ -314,13 +346,15 @@ impl Fixture {
                     "! SALTERN_MINION_{setting}=sls saltern-minion run -c minion-1/minion.yaml"
                 ),
                 0,
-                &[says],
+                &[message],
             )?;
         }
 
         Ok(())
     }
 
+    /// Runs `line` in the test directory, checks its exit code and that it prints all `parts`, and
+    /// returns its standard output.
     fn says(&self, line: &str, code: i32, parts: &[&str]) -> anyhow::Result<String> {
         self.shell.says(&format!("cd $LAB; {line}"), code, parts)
     }
@@ -329,33 +363,38 @@ impl Fixture {
         self.says(line, 0, &[])
     }
 
-    /// Makes a plan, and gives its id.
-    fn plan(&self, words: &str, code: i32, parts: &[&str]) -> anyhow::Result<String> {
-        Ok(last_word(&self.says(&format!("saltern plan {words} 2>&1"), code, parts)?).into())
+    /// Runs `saltern plan` with `arguments`, checks its exit code and that it prints all `parts`,
+    /// and returns the plan's id.
+    fn plan(&self, arguments: &str, code: i32, parts: &[&str]) -> anyhow::Result<String> {
+        Ok(last_word(&self.says(&format!("saltern plan {arguments} 2>&1"), code, parts)?).into())
     }
 
+    /// Writes `content` to `shop.conf` in the state tree, and pushes the tree.
     fn push(&self, content: &str) -> anyhow::Result<String> {
         self.shell
             .until(&format!("echo {content} > $LAB/salt/shop.conf && saltern files push $LAB/salt"))
     }
 
-    /// Kills `minion-NUMBER`.
+    /// Kills `minion-<number>`. Numbers start at 1.
     fn stop(&mut self, number: usize) -> anyhow::Result<()> {
         self.world.cluster.fleet.minions[number - 1].process.take().context("it runs")?.kill();
         Ok(())
     }
 
-    /// Compares a file on all minions: its lines are joined by commas, the minions by blanks.
-    fn holds(&self, file: &str, wanted: &str) -> anyhow::Result<()> {
+    /// Checks the content of `file` on all minions. In `expected`, commas separate the lines of one
+    /// file, and spaces separate the minions.
+    fn holds(&self, file: &str, expected: &str) -> anyhow::Result<()> {
         let found = self.run(&format!("paste -sd, minion-*/{file} | xargs"))?;
-        ensure!(found == wanted, "{file} is {found:?}, not {wanted:?}");
+        ensure!(found == expected, "{file} is {found:?}, not {expected:?}");
         Ok(())
     }
 
+    /// Returns the index of a master that is still running, given that at most one was killed.
     fn survivor(&self) -> usize {
         usize::from(self.world.cluster.fleet.masters[0].process.is_none())
     }
 
+    /// Returns the URL of a master's API.
     fn address(&self, master: usize) -> String {
         let fleet = &self.world.cluster.fleet;
         format!("https://{}:{}", fleet.masters[master].address, fleet.ports().api)

@@ -1,5 +1,5 @@
-//! What the tests of backup and recovery have in common: a load whose acknowledgements are known,
-//! and commands of an operator.
+//! Helpers for the tests of backup and recovery: a background load that records its acknowledged
+//! writes, and wrappers for the operator's commands.
 
 #![allow(dead_code, reason = "each test uses its part")]
 
@@ -18,43 +18,46 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::task::JoinHandle;
 
-/// The first value that is written.
+/// The value of the setting `job_ttl_ms` from which the background load counts upwards.
 const FIRST: u64 = 60_000;
 
-/// A write that was acknowledged. Its place in the log is behind `after` and not behind `upto`.
+/// An acknowledged write, with bounds on its log index. The index is greater than `after` and at
+/// most `upto`.
 #[derive(Debug, Clone, Copy)]
 pub struct Placed<T> {
-    /// The newest revision that was known before it was asked for.
+    /// The highest log index that the client had seen before it sent the write.
     pub after: u64,
-    /// The revision of its acknowledgement.
+    /// The log index that was reported in the acknowledgement.
     pub upto: u64,
-    /// What was written.
+    /// The written value: a setting's value or a job id.
     pub what: T,
 }
 
-/// What was acknowledged, with its place in the log.
+/// All writes of a background load that the cluster acknowledged, with their positions in the log.
 #[derive(Debug, Default)]
 pub struct Acknowledged {
-    /// Values of one setting, rising.
+    /// The values written to the setting `job_ttl_ms`, in increasing order.
     pub settings: Vec<Placed<u64>>,
-    /// Jobs.
+    /// The submitted jobs.
     pub jobs: Vec<Placed<JobId>>,
 }
 
-/// A load: one after the other, a setting and a job.
+/// A background task that loads the cluster with writes, one at a time. It increments a setting,
+/// and optionally submits a job after every fourth increment.
 pub struct Writer {
     stop: Arc<AtomicBool>,
+    /// The number of acknowledged changes of the setting.
     written: Arc<AtomicU64>,
     task: JoinHandle<anyhow::Result<Acknowledged>>,
 }
 
 impl Writer {
-    /// Begins, with jobs for minion-1.
+    /// Starts a load of setting changes and of ping jobs for minion-1, through the given masters.
     pub fn start(world: &World, masters: &[usize]) -> Self {
         Self::begin(world, masters, true)
     }
 
-    /// Begins, with settings only.
+    /// Starts a load of setting changes without jobs, through the given masters.
     pub fn settings_only(world: &World, masters: &[usize]) -> Self {
         Self::begin(world, masters, false)
     }
@@ -67,7 +70,9 @@ impl Writer {
         Self { stop, written, task }
     }
 
-    /// Waits for so many more acknowledgements.
+    /// Waits until `count` more changes of the setting have been acknowledged.
+    ///
+    /// Fails if that takes longer than `SETTLE`.
     pub async fn wait_for(&self, count: u64) -> anyhow::Result<()> {
         let from = self.written.load(Ordering::Relaxed);
         let more = async {
@@ -78,13 +83,18 @@ impl Writer {
         tokio::time::timeout(SETTLE, more).await.context("the load stands still")
     }
 
-    /// Ends, and tells what was acknowledged.
+    /// Stops the load and returns all acknowledged writes.
+    ///
+    /// Fails if a write failed or the task panicked.
     pub async fn stop(self) -> anyhow::Result<Acknowledged> {
         self.stop.store(true, Ordering::Relaxed);
         self.task.await?
     }
 }
 
+/// Increments the setting `job_ttl_ms` until `stop` is set, counting each change in `written`. If
+/// `with_jobs` is set, also submits a ping after every fourth change. Returns the acknowledged
+/// writes.
 async fn write(
     mut client: Client,
     with_jobs: bool,
@@ -118,7 +128,8 @@ async fn write(
     Ok(all)
 }
 
-/// A shell command for one minion.
+/// Builds a job that runs the shell `command` on the minions that match the glob `minion`, and
+/// expires after `ttl_ms` milliseconds.
 pub fn job_of(minion: &str, command: &str, ttl_ms: u64) -> Submit {
     Submit {
         ttl_ms: Some(ttl_ms),
@@ -126,7 +137,11 @@ pub fn job_of(minion: &str, command: &str, ttl_ms: u64) -> Submit {
     }
 }
 
-/// `saltern snapshot save`, `verify` and `inspect`: the point in the log.
+/// Saves a backup to `file` with `saltern snapshot save`, checks it with `verify` and `inspect`,
+/// and returns the log index at which it was taken.
+///
+/// Fails if saving or verifying fails, or if `inspect` describes the backup differently from
+/// `save`.
 pub fn save(world: &World, masters: &[usize], file: &Path) -> anyhow::Result<u64> {
     let file = file.display().to_string();
     let saved = world.saltern(masters, &["snapshot", "save", &file, "-o", "json"])?;
@@ -141,15 +156,23 @@ pub fn save(world: &World, masters: &[usize], file: &Path) -> anyhow::Result<u64
     facts["revision"].as_u64().with_context(|| format!("{facts}"))
 }
 
-/// Runs `saltern-master COMMAND…` for a master that does not run.
-pub fn master_command(world: &World, master: usize, words: &[&str]) -> anyhow::Result<Output> {
+/// Runs `saltern-master` with `arguments` and the configuration file of the given master, and
+/// returns the output whatever the exit code. Most such commands need the master to be stopped.
+///
+/// Fails if the program cannot be started.
+pub fn master_command(world: &World, master: usize, arguments: &[&str]) -> anyhow::Result<Output> {
     let mut command = Command::new(&world.cluster.fleet.binaries().master);
-    command.args(words).arg("-c").arg(world.cluster.fleet.masters[master].config());
+    command.args(arguments).arg("-c").arg(world.cluster.fleet.masters[master].config());
     Ok(command.output()?)
 }
 
-/// `saltern-master restore` with this root key, or with that of the cluster; whatever comes of it.
-/// `fault`: on its way.
+/// Runs `saltern-master restore` on `archive` for the given master, and returns the output whatever
+/// the exit code.
+///
+/// `root_key` is a key file to use instead of the cluster's own. `fault` is a fault point to arm in
+/// the process, such as `log.sync.before=abort@1`.
+///
+/// Fails if the program cannot be started.
 pub fn try_restore(
     world: &World,
     master: usize,
@@ -158,45 +181,57 @@ pub fn try_restore(
     fault: Option<&str>,
 ) -> anyhow::Result<Output> {
     let fleet = &world.cluster.fleet;
-    let mut held = fleet.root_key();
+    let mut key_arguments = fleet.root_key();
     if let Some(other) = root_key {
-        held[1] = other.display().to_string();
+        key_arguments[1] = other.display().to_string();
     }
 
     let mut command = Command::new(&fleet.binaries().master);
-    command.arg("restore").arg(archive).args(held).arg("-c").arg(fleet.masters[master].config());
+    command
+        .arg("restore")
+        .arg(archive)
+        .args(key_arguments)
+        .arg("-c")
+        .arg(fleet.masters[master].config());
     Ok(command.envs(fault.map(|spec| (FAULTS, spec))).output()?)
 }
 
-/// `saltern-master restore`: what it said.
+/// Restores `archive` into the data directory of the given master, and returns the command's
+/// standard output.
+///
+/// Fails if the restore fails.
 pub fn restore(world: &World, master: usize, archive: &Path) -> anyhow::Result<String> {
     let output = try_restore(world, master, archive, None, None)?;
     ensure!(output.status.success(), "{}", said(&output));
     Ok(String::from_utf8(output.stdout)?)
 }
 
-/// The former masters (`former` beside each data directory) come back in place of the running ones,
-/// a whole quorum of them: no minion obeys them. Then they go again, and the minions work for the
-/// ones that ran before.
+/// Checks that minions refuse the masters from before a restore, even if those have a quorum.
+///
+/// Restarts all three masters on their old data directories, which must be named `former` and lie
+/// beside the current ones. Then switches back, and checks that all `minions` minions work again.
+///
+/// Fails if a minion accepts a former master, or does not return to the current ones.
 pub async fn minions_obey_only(world: &mut World, minions: usize) -> anyhow::Result<()> {
     swap(world, "former", "now")?;
     world.cluster.wait_for_voters(3).await?;
 
-    let refused = "this minion to cluster";
+    // Wait until each minion logs a new refusal, then check that none is connected.
+    let refusal = "this minion to cluster";
     for number in 0..minions {
         let log = world.cluster.fleet.minions[number].dir.join("log");
-        let from = std::fs::read_to_string(&log)?.len();
-        let told = async {
+        let old_length = std::fs::read_to_string(&log)?.len();
+        let logged = async {
             loop {
                 let text = std::fs::read_to_string(&log)?;
-                if text.get(from..).is_some_and(|new| new.contains(refused)) {
+                if text.get(old_length..).is_some_and(|new| new.contains(refusal)) {
                     return anyhow::Ok(());
                 }
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
         };
 
-        tokio::time::timeout(SETTLE, told)
+        tokio::time::timeout(SETTLE, logged)
             .await
             .with_context(|| format!("minion {number} refuses no master"))??;
     }
@@ -215,8 +250,8 @@ pub async fn minions_obey_only(world: &mut World, minions: usize) -> anyhow::Res
     Ok(())
 }
 
-/// Ends every master, puts the data directories called `name` in the place of those there are, and
-/// starts them.
+/// Restarts all masters on other data directories. Renames each current directory to `aside`, and
+/// moves its sibling called `name` into its place.
 fn swap(world: &mut World, name: &str, aside: &str) -> anyhow::Result<()> {
     for number in 0..world.cluster.fleet.masters.len() {
         world.kill_master(number)?;

@@ -1,4 +1,4 @@
-//! Code that tests of several subjects share.
+//! Helpers that are shared by tests of several subjects.
 
 pub mod backup_steps;
 pub mod namespace;

@@ -1,17 +1,20 @@
-//! A test that starts itself once more, in a namespace of its own.
+//! Runs a test again in a child process that has its own Linux namespaces.
 
 use anyhow::{Context, ensure};
 use std::process::{Command, Stdio};
 
-/// Set for the process in the namespace.
+/// The environment variable that is set for the child process in the namespace.
 const INSIDE: &str = "SALTERN_TEST_NAMESPACE";
 
-/// Whether this process was started by [`run_inside`].
+/// Returns whether this process was started by [`run_inside`].
 pub fn is_inside() -> bool {
     std::env::var_os(INSIDE).is_some()
 }
 
-/// Runs the test `name` of this program (its module and function) under `unshare FLAG`.
+/// Runs the test `name` of this test binary in a child process under `unshare <flag>`, and prints
+/// its output. `name` is the full path, with modules.
+///
+/// Fails if `unshare` cannot be started, the test fails, or no test has that name.
 pub fn run_inside(flag: &str, name: &str) -> anyhow::Result<()> {
     let mut command = Command::new("unshare");
     command
@@ -23,15 +26,15 @@ pub fn run_inside(flag: &str, name: &str) -> anyhow::Result<()> {
         .stderr(Stdio::inherit())
         .output()
         .context("unshare is part of util-linux, which is missing")?;
-    let said = String::from_utf8_lossy(&output.stdout);
-    println!("{said}");
+    let stdout = String::from_utf8_lossy(&output.stdout);
+    println!("{stdout}");
     ensure!(
         output.status.success(),
         "{name} under unshare {flag}: {}; what it said stands above",
         output.status
     );
 
-    // A name that no test has would pass as well.
-    ensure!(said.contains("1 passed"), "this program has no test {name}");
+    // The child also exits with 0 if no test has this name, so check that one ran.
+    ensure!(stdout.contains("1 passed"), "this program has no test {name}");
     Ok(())
 }

@@ -1,5 +1,6 @@
-//! An operator's shell: lines as they are typed, with `saltern` and Salt's programs on the path and
-//! `$LAB` a directory to work in.
+//! Runs shell command lines against a test cluster, as an operator would type them.
+//!
+//! `saltern` and Salt's programs are on the path, and `$LAB` is the test's working directory.
 
 use anyhow::ensure;
 use saltern_jepsen::real::{World, said};
@@ -7,16 +8,22 @@ use std::path::PathBuf;
 use std::process::{Command, Output};
 use std::time::Duration;
 
-/// Tries of [`Shell::until`], a quarter of a second apart: two minutes and more.
+/// The number of times that a command is retried. Attempts are a quarter of a second apart, so this
+/// allows at least two minutes.
 const TRIES: u32 = 480;
 
-/// A shell at the masters of one world.
+/// A bash environment whose commands connect to the masters of one test cluster.
 pub struct Shell {
+    /// The test's directory, which commands see as `$LAB`.
     lab: PathBuf,
+    /// The masters' addresses, in the format of `SALTERN_SERVER`.
     servers: String,
 }
 
 impl Shell {
+    /// Creates a shell for the test cluster, and links the programs into `$LAB/bin`.
+    ///
+    /// Fails if the links cannot be created, for example because the cluster already has a shell.
     pub fn of(world: &World) -> anyhow::Result<Self> {
         let lab = world.dir.path().to_owned();
         let fleet = &world.cluster.fleet;
@@ -29,14 +36,15 @@ impl Shell {
         Ok(Self { lab, servers: fleet.server_list() })
     }
 
-    /// `line`, ready to be started; further arguments become `$1` and so on.
+    /// Builds the bash command that runs `line`, without starting it. Arguments that the caller
+    /// adds become `$1`, `$2` and so on.
     pub fn command(&self, line: &str) -> Command {
         let path =
             format!("{}/bin:{}", self.lab.display(), std::env::var("PATH").unwrap_or_default());
         let mut command = Command::new("bash");
 
-        // Salt's five seconds are too few for a busy machine; a line that is about them says
-        // `command salt`.
+        // Salt's default timeout of five seconds is too short for a busy machine. A line that tests
+        // the default can bypass this function with `command salt`.
         command.args(["-c", &format!("salt() {{ command salt -t 120 \"$@\"; }}\n{line}"), "bash"]);
         command
             .env("PATH", path)
@@ -46,34 +54,49 @@ impl Shell {
         command
     }
 
-    /// Runs `line`, which has to end with `code` and print each of `parts`; its standard output.
+    /// Runs `line` and returns its trimmed standard output.
+    ///
+    /// Fails unless the line exits with `code` and prints each of `parts`, on stdout or stderr.
     pub fn says(&self, line: &str, code: i32, parts: &[&str]) -> anyhow::Result<String> {
         judge(line, &self.command(line).output()?, code, parts)
     }
 
-    /// Runs `line`, which has to succeed; its standard output.
+    /// Runs `line` and returns its trimmed standard output.
+    ///
+    /// Fails unless the line exits with 0.
     pub fn run(&self, line: &str) -> anyhow::Result<String> {
         self.says(line, 0, &[])
     }
 
-    /// Repeats `line` until it succeeds.
+    /// Repeats `line` until it exits with 0, and returns its trimmed standard output.
+    ///
+    /// Fails with the last error if the line still fails after two minutes or more.
     pub fn until(&self, line: &str) -> anyhow::Result<String> {
-        let worked = (0..TRIES).find_map(|_| {
-            self.run(line).inspect_err(|_| std::thread::sleep(Duration::from_millis(250))).ok()
-        });
-        worked.map_or_else(|| self.run(line), Ok)
+        for _ in 0..TRIES {
+            if let Ok(stdout) = self.run(line) {
+                return Ok(stdout);
+            }
+            std::thread::sleep(Duration::from_millis(250));
+        }
+        self.run(line)
     }
 
-    /// Starts a job with these words of `salt`; its jid.
-    pub fn start(&self, words: &str) -> anyhow::Result<String> {
-        self.run(&format!("salt --async {words} | grep -o '[0-9]\\{{20\\}}'"))
+    /// Starts a job with `salt --async <arguments>`, and returns its jid.
+    ///
+    /// Fails if the command prints no jid.
+    pub fn start(&self, arguments: &str) -> anyhow::Result<String> {
+        self.run(&format!("salt --async {arguments} | grep -o '[0-9]\\{{20\\}}'"))
     }
 }
 
-/// As [`Shell::says`], for a line that has run.
+/// Checks the `output` of a command that has already run, and returns its trimmed standard output.
+/// `line` only labels the error message.
+///
+/// Fails unless the command exited with `code` and printed each of `parts`, on stdout or stderr.
 pub fn judge(line: &str, output: &Output, code: i32, parts: &[&str]) -> anyhow::Result<String> {
-    let told = said(output);
-    let fits = output.status.code() == Some(code) && parts.iter().all(|part| told.contains(part));
-    ensure!(fits, "$ {line}\nexpected exit {code} and {parts:?}, got {told:.4000}");
+    let printed = said(output);
+    let as_expected =
+        output.status.code() == Some(code) && parts.iter().all(|part| printed.contains(part));
+    ensure!(as_expected, "$ {line}\nexpected exit {code} and {parts:?}, got {printed:.4000}");
     Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
 }

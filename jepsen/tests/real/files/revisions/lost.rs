@@ -1,4 +1,4 @@
-//! Revisions after the loss of a majority, and of the whole cluster.
+//! File revisions after recovery from a lost quorum, and after a restore from a backup.
 
 use super::steps::{current, damage, everywhere, has, packs, push, repositories, says};
 use crate::support::backup_steps::{master_command, restore, save};
@@ -9,8 +9,10 @@ use std::fs;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn recovery_saves_what_survivors_have_and_a_backup_has_everything() -> anyhow::Result<()> {
     let mut world = World::up(2, 0).await?;
+
+    // Push three revisions of files and one of pillar, and back them all up.
     let first = push(&world, 0, &super::steps::noise(600_000))?;
-    let sound = packs(&world, 0)?;
+    let first_packs = packs(&world, 0)?;
     let second = push(&world, 1, "second")?;
     let third = push(&world, 1, "third")?;
     let pillar = tempfile::tempdir()?;
@@ -21,23 +23,25 @@ async fn recovery_saves_what_survivors_have_and_a_backup_has_everything() -> any
     let archive = world.dir.path().join("archive");
     save(&world, &[0], &archive)?;
 
-    // The survivor's repository is corrupt but for the first revision. A copy from the other one
-    // has the second too.
+    // Leave the first master, which will be recovered, with only the first revision of files
+    // intact. The other master keeps only the second one, so the third is lost.
     world.kill_master(0)?;
     world.kill_master(1)?;
-    damage(packs(&world, 0)?.into_iter().filter(|pack| !sound.contains(pack)))?;
+    damage(packs(&world, 0)?.into_iter().filter(|pack| !first_packs.contains(pack)))?;
     for gone in [&first, &third] {
         fs::remove_file(
             repositories(&world, 1).join(format!("files.git/refs/held/{}", gone.commit)),
         )?;
     }
 
+    // Get the other master's recovery report, which lists the revisions that it holds.
     let other = String::from_utf8(master_command(&world, 1, &["recover", "plan"])?.stdout)?;
     let other =
         other.lines().find_map(|line| line.strip_prefix("report ")).context("there is a report")?;
     let mut other: serde_json::Value = serde_json::from_str(other)?;
 
-    // As if it were a learner that lags: two voters of two would need no recovery.
+    // Make the report look like that of a lagging learner. If both voters had survived, the cluster
+    // would need no recovery.
     (other["master"], other["last_term"]) = (9.into(), 0.into());
     let plan =
         said(&master_command(&world, 0, &["recover", "plan", "--report", &other.to_string()])?);
@@ -50,13 +54,14 @@ async fn recovery_saves_what_survivors_have_and_a_backup_has_everything() -> any
         "{plan}"
     );
 
+    // Recover the first master, copying revisions from the other master's repositories.
     let cluster = other["cluster"].as_str().context("its id")?;
     let key = world.cluster.fleet.root_key();
     let apply = |copy: &str| {
-        let words =
+        let arguments =
             [["recover", "apply", "--confirm", cluster], key.each_ref().map(String::as_str)]
                 .concat();
-        master_command(&world, 0, &[words.as_slice(), &["--repositories", copy]].concat())
+        master_command(&world, 0, &[arguments.as_slice(), &["--repositories", copy]].concat())
             .map(|output| said(&output))
     };
 
@@ -69,11 +74,13 @@ async fn recovery_saves_what_survivors_have_and_a_backup_has_everything() -> any
         "{applied}"
     );
 
+    // The recovered cluster falls back to the second revision.
     world.start_master(0)?;
     world.cluster.wait_for_serving(0, SETTLE).await?;
     ensure!(current(&world, 0).await? == Some(second.commit) && has(&world, 0, &first));
     says(&world, 0, "cluster status", "has every revision").await?;
 
+    // A restore from the backup brings back all revisions, including the lost one.
     world.kill_master(0)?;
     fs::remove_dir_all(world.cluster.fleet.masters[0].data())?;
     let restored = restore(&world, 0, &archive)?;

@@ -1,5 +1,7 @@
-//! Revisions of files on several masters: they reach a majority before they count, and outlive
-//! disks, masters and the cluster.
+//! Replication of file revisions (git commits with all files of an environment) between masters.
+//!
+//! A revision must reach a majority of the masters before it becomes current. It then survives the
+//! loss of disks, of masters and of the whole cluster.
 
 mod lost;
 mod rivals;
@@ -16,20 +18,23 @@ async fn a_revision_reaches_every_master_whatever_happened_to_it() -> anyhow::Re
     let mut world = World::up(3, 0).await?;
     ensure!(!repositories(&world, 0).exists(), "a cluster without files has a repository");
     everywhere(&world, &push(&world, 0, "first")?).await?;
+
     rivals::two_pushes_leave_one_winner(&world).await.context("two at once")?;
     a_frozen_master_catches_up(&world).await.context("frozen")?;
     a_master_that_lags_is_shown_and_not_counted_on(&world).await.context("lagging")?;
     a_corrupt_repository_is_fetched_anew(&mut world).await.context("corrupt")
 }
 
+/// Checks that a push succeeds while a follower is frozen, and that the follower fetches the
+/// revision after it is thawed.
 async fn a_frozen_master_catches_up(world: &World) -> anyhow::Result<()> {
-    let away = (world.leader(0).await? + 1) % 3;
-    let process = world.cluster.fleet.masters[away].process.as_ref().context("it runs")?;
+    let frozen = (world.leader(0).await? + 1) % 3;
+    let process = world.cluster.fleet.masters[frozen].process.as_ref().context("it runs")?;
     ensure!(process.freeze_whole(SETTLE).await, "it does not stop");
 
-    let revision = push(world, (away + 1) % 3, &steps::noise(2 << 20))?;
+    let revision = push(world, (frozen + 1) % 3, &steps::noise(2 << 20))?;
     ensure!(
-        (0..3).all(|at| has(world, at, &revision) == (at != away)),
+        (0..3).all(|at| has(world, at, &revision) == (at != frozen)),
         "it was acknowledged before two had it"
     );
 
@@ -37,9 +42,13 @@ async fn a_frozen_master_catches_up(world: &World) -> anyhow::Result<()> {
     everywhere(world, &revision).await
 }
 
+/// Checks that a master that cannot store revisions is reported as lagging in files, and that its
+/// copy does not count towards the majority.
 async fn a_master_that_lags_is_shown_and_not_counted_on(world: &World) -> anyhow::Result<()> {
     block(world, 2)?;
     let revision = push(world, 0, "without the third")?;
+
+    // Every command that depends on master-3's files reports the lag.
     says(world, 0, "cluster status -o table", "lags in files").await?;
     says(world, 0, "doctor", "mend that on master-3").await?;
     says(world, 0, "cluster forecast --lose master-2", "Lagging in files: master-3").await?;
@@ -53,7 +62,7 @@ async fn a_master_that_lags_is_shown_and_not_counted_on(world: &World) -> anyhow
             && figure(world, 0, "revisions_missing").await? == 0
     );
 
-    // The log has its quorum, and the files have none.
+    // With a second master blocked, Raft still has a quorum but files do not, so a push fails.
     block(world, 1)?;
     let refused = try_push(world, 0, "alone")?;
     ensure!(
@@ -66,12 +75,15 @@ async fn a_master_that_lags_is_shown_and_not_counted_on(world: &World) -> anyhow
         "a revision with one copy is current"
     );
 
+    // Once their disks work again, both masters fetch the revisions that they missed.
     unblock(world, 1)?;
     unblock(world, 2)?;
     everywhere(world, &push(world, 0, "together again")?).await?;
     everywhere(world, &revision).await
 }
 
+/// Checks that a master whose git packs were corrupted on disk resets its repository and fetches
+/// the revisions again.
 async fn a_corrupt_repository_is_fetched_anew(world: &mut World) -> anyhow::Result<()> {
     let revision = push(world, 0, "before the damage")?;
     everywhere(world, &revision).await?;

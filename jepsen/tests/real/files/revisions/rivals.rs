@@ -1,6 +1,7 @@
-//! Two operators push at once, through two masters. A proxy before each holds the upload back until
-//! both have been told which revision they replace, so that they are rivals however slow the
-//! machine is.
+//! Two operators push files at the same time, through two different masters.
+//!
+//! A proxy in front of each master holds back the upload until both clients have learned which
+//! revision they replace. The pushes therefore conflict, however slow the machine is.
 
 use super::steps::{current, pushed};
 use anyhow::ensure;
@@ -12,9 +13,11 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::watch;
 
-/// How many uploads have reached the proxies.
+/// The shared count of uploads that have reached the proxies.
 type Uploads = watch::Sender<usize>;
 
+/// Pushes through two masters at once, and checks that one push becomes current while the other is
+/// refused.
 pub async fn two_pushes_leave_one_winner(world: &World) -> anyhow::Result<()> {
     let uploads = Uploads::new(0);
     let (first, second) = tokio::try_join!(push(world, 0, &uploads), push(world, 1, &uploads))?;
@@ -28,6 +31,8 @@ pub async fn two_pushes_leave_one_winner(world: &World) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Runs `saltern files push` against master number `at` through a proxy that delays the upload, and
+/// returns the command's output.
 async fn push(world: &World, at: usize, uploads: &Uploads) -> anyhow::Result<Output> {
     let tree = tempfile::tempdir_in(world.dir.path())?;
     std::fs::write(tree.path().join("copy"), format!("rival {at}"))?;
@@ -36,27 +41,32 @@ async fn push(world: &World, at: usize, uploads: &Uploads) -> anyhow::Result<Out
     let mut command = tokio::process::Command::new(&world.cluster.fleet.binaries().cli);
     command.args(["files", "push", "-o", "json"]).arg(tree.path());
 
+    // Serve the command's connections until it exits.
     let mut output = std::pin::pin!(
         command.env("SALTERN_SERVER", format!("unix://{}", socket.display())).output()
     );
     loop {
         tokio::select! {
             output = &mut output => {
-                // If it ended before its upload, the other one would wait for ever.
+                // Count this push in any case. If the command exited before its upload, the other
+                // push would otherwise wait forever.
                 uploads.send_modify(|count| *count += 1);
                 return Ok(output?);
             }
             client = proxy.accept() => {
-                tokio::spawn(forward(client?.0, world.cluster.fleet.masters[at].socket(), uploads.clone()));
+                let master_socket = world.cluster.fleet.masters[at].socket();
+                tokio::spawn(forward(client?.0, master_socket, uploads.clone()));
             }
         }
     }
 }
 
+/// Relays one client connection to the master's socket. An upload is held back until two uploads
+/// have been counted in `uploads`.
 async fn forward(client: UnixStream, master: PathBuf, uploads: Uploads) -> io::Result<()> {
     let (mut requests, mut to_client) = client.into_split();
-    let (mut answers, mut to_master) = UnixStream::connect(master).await?.into_split();
-    tokio::spawn(async move { tokio::io::copy(&mut answers, &mut to_client).await });
+    let (mut responses, mut to_master) = UnixStream::connect(master).await?.into_split();
+    tokio::spawn(async move { tokio::io::copy(&mut responses, &mut to_client).await });
 
     let mut buffer = [0; 4096];
     while let length @ 1.. = requests.read(&mut buffer).await? {

@@ -1,5 +1,7 @@
-//! What the tests of revisions do to a cluster, and how they look at it. Disks are read with git
-//! itself, not through a master.
+//! Helpers with which the tests of file revisions change and inspect a test cluster.
+//!
+//! A parameter `at` is the index of a master, starting at 0. The helpers read a master's disk with
+//! git itself, so they do not depend on what the master reports.
 
 use anyhow::{Context, ensure};
 use rand::{Rng, SeedableRng};
@@ -11,31 +13,42 @@ use std::path::PathBuf;
 use std::process::{Command, Output};
 use std::time::Duration;
 
-/// A revision that was acknowledged, and what its file `copy` holds.
+/// A revision of files whose push the cluster acknowledged.
 pub struct Revision {
     pub commit: ObjectId,
+    /// The content of `copy`, the only file in the revision.
     pub text: String,
 }
 
-/// A text that no compression brings below `bytes`.
+/// Returns pseudo-random hexadecimal text that cannot be compressed to fewer than `bytes` bytes.
 pub fn noise(bytes: usize) -> String {
     let mut noise = vec![0; bytes];
     rand_chacha::ChaCha8Rng::seed_from_u64(1).fill_bytes(&mut noise);
     hex::encode(noise)
 }
 
+/// Runs `saltern files push` once against master number `at`, with a single file `copy` that
+/// contains `text`. Returns the command's output even if the push was refused.
+///
+/// Fails if the file cannot be written or the command cannot be started.
 pub fn try_push(world: &World, at: usize, text: &str) -> anyhow::Result<Output> {
     let tree = tempfile::tempdir_in(world.dir.path())?;
     fs::write(tree.path().join("copy"), text)?;
     world.saltern(&[at], &["files", "push", &tree.path().to_string_lossy(), "-o", "json"])
 }
 
+/// Returns the commit from the JSON output of `saltern files push`.
+///
+/// Fails if the push failed or created no revision.
 pub fn pushed(output: &Output) -> anyhow::Result<ObjectId> {
     ensure!(output.status.success(), "{}", said(output));
     serde_json::from_slice::<Pushed>(&output.stdout)?.commit.context("a push makes a revision")
 }
 
-/// Pushes, and again if the answer is to try again: a busy machine has elections.
+/// Pushes a single file `copy` that contains `text` through master number `at`. Retries up to ten
+/// times while the command exits with 75 (try again), because a busy machine causes elections.
+///
+/// Fails if the last attempt fails.
 pub fn push(world: &World, at: usize, text: &str) -> anyhow::Result<Revision> {
     let mut output = try_push(world, at, text)?;
     for _ in 0..10 {
@@ -47,6 +60,10 @@ pub fn push(world: &World, at: usize, text: &str) -> anyhow::Result<Revision> {
     Ok(Revision { commit: pushed(&output)?, text: text.into() })
 }
 
+/// Returns the current commit of the first file environment, from a consistent read at master
+/// number `at`. Returns `None` if there is no environment.
+///
+/// Fails if the API request fails.
 pub async fn current(world: &World, at: usize) -> anyhow::Result<Option<ObjectId>> {
     let all = world
         .cluster
@@ -56,10 +73,13 @@ pub async fn current(world: &World, at: usize) -> anyhow::Result<Option<ObjectId
     Ok(all.value.first().map(|view| view.current.commit))
 }
 
+/// Returns the directory that holds the git repositories of master number `at`.
 pub fn repositories(world: &World, at: usize) -> PathBuf {
     world.cluster.fleet.masters[at].data().join("repositories")
 }
 
+/// Returns whether git can read the revision's file, with the expected content, from the disk of
+/// master number `at`.
 pub fn has(world: &World, at: usize, revision: &Revision) -> bool {
     let mut git = Command::new("git");
     git.env("GIT_DIR", repositories(world, at).join("files.git"));
@@ -69,6 +89,9 @@ pub fn has(world: &World, at: usize, revision: &Revision) -> bool {
     read.is_ok_and(|read| read.status.success() && read.stdout == revision.text.as_bytes())
 }
 
+/// Waits until every master has the revision on its disk.
+///
+/// Fails on timeout, with the log of a master that lacks the revision.
 pub async fn everywhere(world: &World, revision: &Revision) -> anyhow::Result<()> {
     eventually(async || {
         for (at, master) in world.cluster.fleet.masters.iter().enumerate() {
@@ -86,17 +109,22 @@ pub async fn everywhere(world: &World, revision: &Revision) -> anyhow::Result<()
     .await
 }
 
-/// Waits until a command prints `words`.
-pub async fn says(world: &World, at: usize, command: &str, words: &str) -> anyhow::Result<()> {
+/// Repeats `saltern <command>` against master number `at` until its output contains `expected`. The
+/// command is split into arguments at spaces.
+///
+/// Fails on timeout.
+pub async fn says(world: &World, at: usize, command: &str, expected: &str) -> anyhow::Result<()> {
     eventually(async || {
         let said = said(&world.saltern(&[at], &command.split(' ').collect::<Vec<_>>())?);
-        ensure!(said.contains(words), "`saltern {command}` does not say {words:?}: {said}");
+        ensure!(said.contains(expected), "`saltern {command}` does not say {expected:?}: {said}");
         Ok(())
     })
     .await
 }
 
-/// The metric `saltern_files_NAME` of the tree of files.
+/// Returns the metric `saltern_files_<name>{tree="files"}` of master number `at`.
+///
+/// Fails if the metrics cannot be downloaded or do not contain that metric as an integer.
 pub async fn figure(world: &World, at: usize, name: &str) -> anyhow::Result<u64> {
     let reply = world.cluster.client(at).download("/metrics").await?;
     let text = reply.bytes(1 << 22, SETTLE).await.map_err(|error| anyhow::anyhow!("{error:?}"))?;
@@ -109,22 +137,31 @@ pub async fn figure(world: &World, at: usize, name: &str) -> anyhow::Result<u64>
         .parse()?)
 }
 
-/// A master loses its repositories and cannot make new ones: a file stands in their place.
+/// Deletes the repositories of master number `at`, and prevents it from creating new ones by
+/// putting a regular file at the path of their directory.
+///
+/// Fails if the directory does not exist or cannot be replaced.
 pub fn block(world: &World, at: usize) -> anyhow::Result<()> {
     let dir = repositories(world, at);
     let trash = tempfile::tempdir_in(world.dir.path())?;
     let file = trash.path().join("file");
     fs::write(&file, "")?;
-    // In one step, or the master might make the directory again in between.
+    // Swap atomically, or the master might create the directory again in between.
     let here = rustix::fs::CWD;
     Ok(rustix::fs::renameat_with(here, &dir, here, &file, rustix::fs::RenameFlags::EXCHANGE)?)
 }
 
+/// Lets master number `at` create repositories again, by removing the regular file that blocks the
+/// path of their directory.
+///
+/// Fails if there is no such file.
 pub fn unblock(world: &World, at: usize) -> anyhow::Result<()> {
     Ok(fs::remove_file(repositories(world, at))?)
 }
 
-/// The packs of a master's tree of files.
+/// Returns the paths of the git packs in the files repository of master number `at`.
+///
+/// Fails if the pack directory cannot be read.
 pub fn packs(world: &World, at: usize) -> anyhow::Result<Vec<PathBuf>> {
     let entries = fs::read_dir(repositories(world, at).join("files.git/objects/pack"))?.flatten();
     Ok(entries
@@ -133,10 +170,14 @@ pub fn packs(world: &World, at: usize) -> anyhow::Result<Vec<PathBuf>> {
         .collect())
 }
 
-/// Flips the bits of all objects in `packs`.
+/// Corrupts every object in the given git packs by flipping one bit in each byte.
+///
+/// Fails if a pack cannot be read or replaced.
 pub fn damage(packs: impl IntoIterator<Item = PathBuf>) -> anyhow::Result<()> {
     for pack in packs {
         let mut bytes = fs::read(&pack)?;
+
+        // A pack has a header of 12 bytes and a checksum of 20 bytes, which stay intact.
         let objects = 12..bytes.len() - 20;
         bytes[objects].iter_mut().for_each(|byte| *byte ^= 1);
         fs::remove_file(&pack)?;

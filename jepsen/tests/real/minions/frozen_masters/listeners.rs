@@ -1,5 +1,5 @@
-//! A listener at a master's address that accepts every connection and never answers as a master
-//! would.
+//! A fake master that listens at a real master's address and accepts every connection, but never
+//! replies to a request.
 
 use anyhow::Context;
 use saltern_lab::fleet::ports::Ports;
@@ -11,29 +11,32 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 
-/// How long the ports of a master that was killed may take to become free.
+/// The time that the ports of a killed master may take to become free.
 const FREE_WITHIN: Duration = Duration::from_secs(10);
 
-/// What it does with a connection.
+/// The way in which the fake master treats a new connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Manner {
-    /// Nothing.
+    /// The listener sends nothing.
     Silent,
-    /// ZeroMQ's greeting and the command that makes a connection ready; then nothing.
+    /// The listener sends ZeroMQ's greeting and `READY` command, and nothing after that.
     Greets,
 }
 
-/// Two ports that are served in one manner, until it is dropped.
+/// A fake master that accepts connections on the fan-out and session ports but never replies to a
+/// request. It listens until it is dropped.
 pub struct Mute {
     accepted: Arc<AtomicUsize>,
     tasks: Vec<JoinHandle<()>>,
 }
 
 impl Mute {
-    /// Listens on the fan-out and session ports of `address`.
-    pub async fn listen(address: Ipv4Addr, ports: Ports, manner: Manner) -> anyhow::Result<Self> {
+    /// Starts listening on the fan-out and session ports of `address`.
+    ///
+    /// Fails if a port does not become free within `FREE_WITHIN`.
+    pub async fn listen(address: Ipv4Addr, ports: Ports, behavior: Manner) -> anyhow::Result<Self> {
         let mut mute = Self { accepted: Arc::default(), tasks: Vec::new() };
-        for (port, kind) in [(ports.publish, "PUB"), (ports.session, "ROUTER")] {
+        for (port, socket_type) in [(ports.publish, "PUB"), (ports.session, "ROUTER")] {
             let bind = async {
                 loop {
                     match TcpListener::bind((address, port)).await {
@@ -46,17 +49,17 @@ impl Mute {
             let listener = tokio::time::timeout(FREE_WITHIN, bind)
                 .await
                 .context("the master's ports are not free")?;
-            let words = match manner {
+            let initial_bytes = match behavior {
                 Manner::Silent => Vec::new(),
-                Manner::Greets => greeting(kind),
+                Manner::Greets => greeting(socket_type),
             };
-            mute.tasks.push(tokio::spawn(serve(listener, words, mute.accepted.clone())));
+            mute.tasks.push(tokio::spawn(serve(listener, initial_bytes, mute.accepted.clone())));
         }
 
         Ok(mute)
     }
 
-    /// Connections so far.
+    /// Returns the number of connections accepted so far.
     pub fn accepted(&self) -> usize {
         self.accepted.load(Ordering::Relaxed)
     }
@@ -68,25 +71,28 @@ impl Drop for Mute {
     }
 }
 
-async fn serve(listener: TcpListener, words: Vec<u8>, accepted: Arc<AtomicUsize>) {
-    let mut held = Vec::new();
+/// Accepts and counts connections, sends `initial_bytes` on each, and keeps them all open.
+async fn serve(listener: TcpListener, initial_bytes: Vec<u8>, accepted: Arc<AtomicUsize>) {
+    let mut connections = Vec::new();
     while let Ok((mut stream, _)) = listener.accept().await {
         accepted.fetch_add(1, Ordering::Relaxed);
-        // Whether they arrive is the peer's affair; the connection is held either way.
-        let _ = stream.write_all(&words).await;
-        held.push(stream);
+        // A failed write does not matter: the connection is kept either way.
+        let _ = stream.write_all(&initial_bytes).await;
+        connections.push(stream);
     }
 }
 
-/// ZMTP 3.0, mechanism NULL: <https://rfc.zeromq.org/spec/23/>.
-fn greeting(kind: &str) -> Vec<u8> {
-    let mut words = vec![0xff, 0, 0, 0, 0, 0, 0, 0, 0, 0x7f, 3, 0];
-    words.extend_from_slice(b"NULL");
-    words.resize(64, 0);
+/// Returns the ZMTP 3.0 greeting for the NULL mechanism, followed by a `READY` command for a socket
+/// of `socket_type`. See <https://rfc.zeromq.org/spec/23/>.
+fn greeting(socket_type: &str) -> Vec<u8> {
+    let mut bytes = vec![0xff, 0, 0, 0, 0, 0, 0, 0, 0, 0x7f, 3, 0];
+    bytes.extend_from_slice(b"NULL");
+    bytes.resize(64, 0);
+
     let mut ready = b"\x05READY\x0bSocket-Type".to_vec();
-    ready.extend_from_slice(&u32::try_from(kind.len()).unwrap_or(0).to_be_bytes());
-    ready.extend_from_slice(kind.as_bytes());
-    words.extend_from_slice(&[0x04, u8::try_from(ready.len()).unwrap_or(0)]);
-    words.extend_from_slice(&ready);
-    words
+    ready.extend_from_slice(&u32::try_from(socket_type.len()).unwrap_or(0).to_be_bytes());
+    ready.extend_from_slice(socket_type.as_bytes());
+    bytes.extend_from_slice(&[0x04, u8::try_from(ready.len()).unwrap_or(0)]);
+    bytes.extend_from_slice(&ready);
+    bytes
 }

@@ -1,10 +1,13 @@
-//! Masters that stop without dying: frozen, silently cut off in one direction or both, or replaced
-//! by a listener that accepts connections and never speaks. Their minions work through another
-//! master, nothing is lost or doubled, and a master that wakes up calls nothing fresh that is not.
+//! Masters that stop responding without closing their connections. A master is frozen, cut off
+//! silently in one or both directions, or replaced by a listener that accepts connections and never
+//! replies.
 //!
-//! The whole fleet lives in a network namespace of its own, which this program enters by starting
-//! itself again under `unshare`. Packets are dropped there by address and port, on arrival, so that
-//! the sender gets no error.
+//! The minions must fail over to another master, with no return lost or duplicated. A master that
+//! wakes up must not present outdated data as fresh.
+//!
+//! The test cluster runs in its own network namespace, which the test enters by starting itself
+//! again under `unshare`. Packets are dropped there on arrival, by address and port, so that the
+//! sender gets no error.
 
 mod listeners;
 mod stale;
@@ -25,16 +28,19 @@ use stale::Watcher;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Minions that are watched; one more is revoked while its master is frozen.
+/// The number of minions that run the test's jobs. The cluster has one more, whose key is rejected
+/// while its master is frozen.
 const MINIONS: usize = 9;
 
-/// The minions that are watched.
+/// The target expression for the minions that run the test's jobs.
 const WATCHED: &str = "minion-[1-9]";
 
-/// What happens to a master besides being frozen.
+/// A fault that the test applies to a master. Freezing is tested separately.
 #[derive(Debug, Clone, Copy)]
 enum Fault {
+    /// The packets between the master and the minions are dropped in the given direction.
     CutOff(Direction),
+    /// The master is killed, and an unresponsive listener takes over its ports.
     Replaced(Manner),
 }
 
@@ -46,6 +52,7 @@ const FAULTS: [Fault; 5] = [
     Fault::Replaced(Manner::Greets),
 ];
 
+/// The full name of the test, which runs itself again inside a network namespace.
 const TEST: &str = "minions::frozen_masters::minions_of_a_master_that_stands_still_work_through_another_and_nothing_stale_is_fresh";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -60,34 +67,37 @@ async fn minions_of_a_master_that_stands_still_work_through_another_and_nothing_
     let mut world =
         World::of(Wish { masters: 3, minions: MINIONS + 1, minion_extra, ..Wish::default() })
             .await?;
-    let mut asked = 0;
+    let mut observer = 0;
     for fault in FAULTS {
-        let number = busiest(&world, asked).await?;
-        // The one that was hit may take its lost sessions for standing ones for a while.
-        asked = others_of(number)[0];
+        let number = busiest(&world, observer).await?;
+        // Query another master next, because the faulty one may list its lost sessions as connected
+        // for a while.
+        observer = others_of(number)[0];
         suffer(&mut world, fault, number)
             .await
             .with_context(|| format!("{fault:?}, master {}", number + 1))?;
     }
 
-    // Last, because a minion's key is rejected in it.
-    freeze_and_wake(&mut world, asked).await.context("frozen")
+    // This case comes last, because it rejects a minion's key.
+    freeze_and_wake(&mut world, observer).await.context("frozen")
 }
 
-/// The master with the most minions, as master `asked` sees it.
-async fn busiest(world: &World, asked: usize) -> anyhow::Result<usize> {
+/// Returns the index of the master with the most minions, according to master `observer`.
+async fn busiest(world: &World, observer: usize) -> anyhow::Result<usize> {
     let mut counts = [0; 3];
     for minion in &world.cluster.fleet.minions[..MINIONS] {
-        counts[world.master_of(asked, &minion.id).await?] += 1;
+        counts[world.master_of(observer, &minion.id).await?] += 1;
     }
     (0..3).max_by_key(|number| counts[*number]).context("three masters")
 }
 
+/// Returns the indexes of the two masters other than `number`.
 fn others_of(number: usize) -> [usize; 2] {
     [(number + 1) % 3, (number + 2) % 3]
 }
 
-/// One fault at one master, from the first job before it to the last check after it.
+/// Applies `fault` to master `number` while a job runs, checks that the minions fail over, heals
+/// the fault, and checks that every job ran exactly once.
 async fn suffer(world: &mut World, fault: Fault, number: usize) -> anyhow::Result<()> {
     let others = others_of(number);
     world.wait_for_second_sessions(MINIONS + 1).await?;
@@ -103,8 +113,8 @@ async fn suffer(world: &mut World, fault: Fault, number: usize) -> anyhow::Resul
             world.kill_master(number)?;
             mute = Some(Mute::listen(address, ports, manner).await?);
 
-            // Minions that lose their master know better for a while; those that start now try this
-            // one first again.
+            // A running minion avoids a master that it has lost for a while. Restart the minions,
+            // so that they try this address first again.
             for minion in 0..MINIONS {
                 world.cluster.fleet.minions[minion].process.take().context("it runs")?.kill();
                 world.cluster.fleet.start_minion(minion)?;
@@ -115,6 +125,7 @@ async fn suffer(world: &mut World, fault: Fault, number: usize) -> anyhow::Resul
     let times = works_through_others(world, &mut burst, number, &began).await?;
     report(&format!("{fault:?}"), &times, &attached);
 
+    // Prove that the fault had an effect, then heal it.
     match fault {
         Fault::CutOff(_) => {
             ensure!(
@@ -138,16 +149,18 @@ async fn suffer(world: &mut World, fault: Fault, number: usize) -> anyhow::Resul
     settle(world, &burst, [others[0], others[1], number], &format!("{fault:?}")).await
 }
 
-/// A master is frozen, a key is rejected meanwhile and jobs are run; then it wakes up.
-async fn freeze_and_wake(world: &mut World, asked: usize) -> anyhow::Result<()> {
+/// Freezes a master, rejects a key and runs jobs meanwhile, and then thaws the master. Checks that
+/// the master never presents its outdated state as fresh, and that it drops the rejected minion.
+async fn freeze_and_wake(world: &mut World, observer: usize) -> anyhow::Result<()> {
     let victim = world.cluster.fleet.minions[MINIONS].id.clone();
-    let number = world.master_of(asked, &victim).await?;
+    let number = world.master_of(observer, &victim).await?;
     let others = others_of(number);
     let (mut burst, attached) = begin(world, "frozen", number).await?;
     let began = SystemClock::new();
     freeze(world, number, true);
 
-    // A minion that is frozen with its master keeps its session there.
+    // Freeze the minion to be rejected as well, so that it keeps its session with the frozen
+    // master.
     let stopped = world.cluster.fleet.minions[MINIONS].process.take().context("it runs")?;
     stopped.freeze();
     let times = works_through_others(world, &mut burst, number, &began).await?;
@@ -156,33 +169,34 @@ async fn freeze_and_wake(world: &mut World, asked: usize) -> anyhow::Result<()> 
     let newest = burst.submitted.last().context("submitted")?.jid;
     let watcher = Watcher::begin(world, number, &victim, newest);
 
-    // Their first requests lie in its queues by then.
+    // Give the watcher's first requests time to queue up at the frozen master.
     tokio::time::sleep(Duration::from_millis(300)).await;
     freeze(world, number, false);
     stopped.thaw();
-    let seen = watcher.end().await?;
+    let replies = watcher.end().await?;
     println!(
         "after SIGCONT: {} fresh answers, {} stale, {} refused",
-        seen.fresh, seen.stale, seen.refused
+        replies.fresh, replies.stale, replies.refused
     );
     ensure!(
-        seen.wrong.is_empty(),
-        "answers that called themselves fresh lacked what was committed: {seen:#?}"
+        replies.wrong.is_empty(),
+        "answers that called themselves fresh lacked what was committed: {replies:#?}"
     );
 
+    // The minion learns of the rejection, and no master lists it any more.
     told(&world.cluster.fleet.minions[MINIONS].dir.join("log"), "is rejected").await?;
     world.cluster.wait_for_serving(number, SETTLE).await?;
-    for asked in 0..3 {
+    for observer in 0..3 {
         let gone = |list: &MinionList| list.minions.iter().all(|view| view.id.as_str() != victim);
-        world.cluster.wait(asked, "the rejected minion to be gone", "/v1/minions", gone).await?;
+        world.cluster.wait(observer, "the rejected minion to be gone", "/v1/minions", gone).await?;
     }
 
     drop(stopped);
     settle(world, &burst, [others[0], others[1], number], "frozen").await
 }
 
-/// Starts a job that runs while its master goes, and whose result has to find another way. Also
-/// gives who is attached there.
+/// Starts a one-second job on the minions, so that it is running when master `number` fails.
+/// Returns the burst that holds the job, and the ids of the minions attached to that master.
 async fn begin(world: &World, name: &str, number: usize) -> anyhow::Result<(Burst, Vec<String>)> {
     let mut burst = world.burst(&name.replace(['(', ')'], "-"), 1.0)?;
     burst.submit_for(&mut world.cluster.client_of(&[0, 1, 2]), WATCHED).await?;
@@ -191,7 +205,8 @@ async fn begin(world: &World, name: &str, number: usize) -> anyhow::Result<(Burs
     Ok((burst, attached))
 }
 
-/// Nothing was lost, doubled or interrupted, and all masters hold the same.
+/// Checks that no job of the burst was lost, duplicated or interrupted, and that all masters hold
+/// the same returns.
 async fn settle(
     world: &World,
     burst: &Burst,
@@ -204,45 +219,52 @@ async fn settle(
     Ok(())
 }
 
+/// Freezes or thaws the process of master `number`, if it is running.
 fn freeze(world: &World, number: usize, frozen: bool) {
     if let Some(process) = &world.cluster.fleet.masters[number].process {
         if frozen { process.freeze() } else { process.thaw() }
     }
 }
 
-/// Waits until a log says so.
-async fn told(log: &std::path::Path, words: &str) -> anyhow::Result<()> {
-    let look = async {
-        while !std::fs::read_to_string(log).unwrap_or_default().contains(words) {
+/// Waits until the file `log` contains `text`.
+async fn told(log: &std::path::Path, text: &str) -> anyhow::Result<()> {
+    let poll = async {
+        while !std::fs::read_to_string(log).unwrap_or_default().contains(text) {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };
-    tokio::time::timeout(SETTLE, look)
+    tokio::time::timeout(SETTLE, poll)
         .await
-        .with_context(|| format!("{} never said {words:?}", log.display()))
+        .with_context(|| format!("{} never said {text:?}", log.display()))
 }
 
-/// Waits until the last job of a burst runs on every minion.
+/// Waits until every targeted minion has started the newest job of the burst.
 async fn started(burst: &Burst) -> anyhow::Result<()> {
     let last = burst.submitted.len() - 1;
     let wanted = burst.submitted[last].targeted.len();
-    let look = async {
+    let poll = async {
         while burst.starts().keys().filter(|(number, _)| *number == last).count() < wanted {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
-    tokio::time::timeout(SETTLE, look).await.context("the job did not start everywhere")
+    tokio::time::timeout(SETTLE, poll).await.context("the job did not start everywhere")
 }
 
-/// The minions that a master has, as the others see it; one that was started just now hears of them
-/// with the next summary.
+/// Returns the ids of the minions attached to master `number`, according to the other masters.
+///
+/// Waits until there is at least one, because a master that has just started learns of other
+/// masters' minions only with their next presence summary.
 async fn attached_to(world: &World, number: usize) -> anyhow::Result<Vec<String>> {
     let name = &world.cluster.fleet.masters[number].name;
-    let look = async {
+    let poll = async {
         loop {
-            for asked in others_of(number) {
-                let list =
-                    world.cluster.client(asked).get::<MinionList>("/v1/minions", "").await?.value;
+            for observer in others_of(number) {
+                let list = world
+                    .cluster
+                    .client(observer)
+                    .get::<MinionList>("/v1/minions", "")
+                    .await?
+                    .value;
                 let here =
                     list.minions.into_iter().filter(|view| view.presence == Presence::Connected);
                 let here = here.filter(|view| view.master.as_ref() == Some(name));
@@ -255,11 +277,12 @@ async fn attached_to(world: &World, number: usize) -> anyhow::Result<Vec<String>
         }
     };
 
-    tokio::time::timeout(SETTLE, look).await.context("no minion is attached")?
+    tokio::time::timeout(SETTLE, poll).await.context("no minion is attached")?
 }
 
-/// Gives every minion a job through the other masters, and waits until each has returned it through
-/// one of them: how long that took for each, counted from `began`.
+/// Submits a job at the masters other than `gone`, and waits until every targeted minion has
+/// returned it through one of them. Returns, by minion id, the time on the clock `began` at which
+/// the return was seen.
 async fn works_through_others(
     world: &World,
     burst: &mut Burst,
@@ -267,6 +290,8 @@ async fn works_through_others(
     began: &SystemClock,
 ) -> anyhow::Result<BTreeMap<String, Duration>> {
     let mut client = world.cluster.client_of(&others_of(gone));
+
+    // Retry, because the failed master may have been the leader.
     while let Err(error) = burst.submit_for(&mut client, WATCHED).await {
         ensure!(began.monotonic() < SETTLE, "no job is taken: {error}");
         tokio::time::sleep(Duration::from_millis(100)).await;
@@ -302,35 +327,36 @@ async fn works_through_others(
     Ok(times)
 }
 
-/// Says how long minions took: those of the master that was hit, and all.
+/// Prints percentiles of the failover times, both for the minions that were `attached` to the
+/// failed master and for all minions.
 fn report(fault: &str, times: &BTreeMap<String, Duration>, attached: &[String]) {
-    let line = |mut times: Vec<Duration>| {
+    let summarize = |mut times: Vec<Duration>| {
         times.sort();
-        let at = |part: usize| {
-            times.get((times.len().max(1) - 1) * part / 100).map_or(0.0, Duration::as_secs_f64)
+        let percentile = |percent: usize| {
+            times.get((times.len().max(1) - 1) * percent / 100).map_or(0.0, Duration::as_secs_f64)
         };
         format!(
             "{} minions: p50 {:.1} s, p90 {:.1} s, last {:.1} s",
             times.len(),
-            at(50),
-            at(90),
-            at(100)
+            percentile(50),
+            percentile(90),
+            percentile(100)
         )
     };
 
-    let own = times
+    let attached_times = times
         .iter()
         .filter(|(minion, _)| attached.contains(minion))
         .map(|(_, time)| *time)
         .collect();
     println!(
         "{fault}: of the master that was hit {}; of all {}",
-        line(own),
-        line(times.values().copied().collect())
+        summarize(attached_times),
+        summarize(times.values().copied().collect())
     );
 }
 
-/// Rejects the key of one minion through these masters.
+/// Rejects the key of `minion` at the masters `through`, and checks that exactly one key changed.
 async fn reject(world: &World, through: &[usize], minion: &str) -> anyhow::Result<()> {
     let decision = KeyDecision { select: KeySelection::Glob(minion.into()), include_decided: true };
     let answer = world

@@ -1,5 +1,5 @@
-//! Asks a master that wakes up, from the moment it does, and again and again: whatever it calls
-//! fresh has to hold what was committed while it was frozen.
+//! Queries a frozen master continuously from the moment that it wakes up. Every reply that the
+//! master does not mark as stale must include the changes that were committed while it was frozen.
 
 use anyhow::{Context, ensure};
 use saltern_client::Client;
@@ -15,107 +15,116 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinHandle;
 
-/// How long a master is watched after it was woken. It has caught up in a fraction of it.
+/// The time for which a waking master is queried. The master catches up in a fraction of this time.
 const WATCHED: Duration = Duration::from_secs(4);
 
-/// Those that ask at one time: the requests of some lie in its queues when it wakes.
+/// The number of concurrent clients. Their first requests are already queued when the master wakes
+/// up.
 const ASKERS: usize = 6;
 
-/// What the answers were.
+/// A tally of the replies from a master that is waking up from a freeze.
 #[derive(Debug, Default)]
 pub struct Seen {
-    /// Answers that called themselves fresh.
+    /// The number of replies that claimed to be up to date.
     pub fresh: usize,
-    /// Answers that said that they may be old.
+    /// The number of replies that were marked as possibly stale.
     pub stale: usize,
-    /// Refusals, and requests without an answer.
+    /// The number of requests that were refused or got no reply.
     pub refused: usize,
-    /// Fresh answers that lack something: what, and how long after the wake-up.
+    /// A description (time, query and log index) of each reply that claimed to be up to date but
+    /// lacked a committed change.
     pub wrong: Vec<String>,
 }
 
-/// Those who ask.
+/// A group of background clients that query a waking master and check its replies for staleness.
 pub struct Watcher {
     askers: Vec<JoinHandle<Seen>>,
 }
 
 impl Watcher {
-    /// Begins to ask `number`, which is frozen. It has to know that the key of `rejected` was
-    /// rejected, and of the job `jid`.
+    /// Starts querying the frozen master with index `number`. Its fresh replies must show that the
+    /// key of the minion `rejected` is rejected, and that the job `jid` exists.
     pub fn begin(world: &World, number: usize, rejected: &str, jid: JobId) -> Self {
         let socket = world.cluster.fleet.masters[number].socket();
-        let ask_at = |place: usize| {
-            // Half of them ask for what a majority confirms; that may be refused, and never be old.
-            let query = if place.is_multiple_of(2) { "" } else { "consistent=true" };
+        let spawn_client = |index: usize| {
+            // Half of the clients make consistent reads, which may be refused but must never be
+            // stale.
+            let query = if index.is_multiple_of(2) { "" } else { "consistent=true" };
             tokio::spawn(ask(socket.clone(), query, rejected.to_owned(), jid))
         };
-        Self { askers: (0..ASKERS).map(ask_at).collect() }
+        Self { askers: (0..ASKERS).map(spawn_client).collect() }
     }
 
-    /// Waits for the last answer and gives what was seen.
+    /// Waits until all clients have finished, and returns the tally of their replies.
+    ///
+    /// Fails if a client panicked, or if the master never gave a fresh reply.
     pub async fn end(self) -> anyhow::Result<Seen> {
-        let mut all = Seen::default();
-        for asker in self.askers {
-            let seen = asker.await.context("an asker failed")?;
-            all.fresh += seen.fresh;
-            all.stale += seen.stale;
-            all.refused += seen.refused;
-            all.wrong.extend(seen.wrong);
+        let mut total = Seen::default();
+        for client in self.askers {
+            let tally = client.await.context("an asker failed")?;
+            total.fresh += tally.fresh;
+            total.stale += tally.stale;
+            total.refused += tally.refused;
+            total.wrong.extend(tally.wrong);
         }
 
-        ensure!(all.fresh > 0, "it never answered fresh: {all:?}");
-        Ok(all)
+        ensure!(total.fresh > 0, "it never answered fresh: {total:?}");
+        Ok(total)
     }
 }
 
+/// Repeatedly reads the keys and the jobs from the master at `socket`, and tallies the replies.
+/// Runs for `WATCH_DURATION`, or for up to `SETTLE` while there has been no fresh reply.
 async fn ask(socket: PathBuf, query: &'static str, rejected: String, jid: JobId) -> Seen {
-    let mut seen = Seen::default();
+    let mut tally = Seen::default();
     let clock = SystemClock::new();
     let began = clock.monotonic();
-    while clock.monotonic() < began + if seen.fresh == 0 { SETTLE } else { WATCHED } {
-        // A client of its own for each question: one that saw an answer asks for nothing older than
-        // that.
+    while clock.monotonic() < began + if tally.fresh == 0 { SETTLE } else { WATCHED } {
+        // Use a new client for each request. A reused client would demand a state at least as new
+        // as its last reply, which would hide stale replies.
         let client =
             || Client::new(vec![Server::Unix(socket.clone())], Arc::new(SystemEntropy), None);
         let keys = client().get::<Vec<KeyView>>("/v1/keys", query).await.ok();
         let took = clock.monotonic() - began;
-        seen.take(keys, query, took, |keys| {
+        tally.take(keys, query, took, |keys| {
             keys.iter()
                 .any(|key| key.minion.as_str() == rejected && key.state == KeyState::Rejected)
         });
         let jobs = client().get::<JobPage>("/v1/jobs", query).await.ok();
         let took = clock.monotonic() - began;
-        seen.take(jobs, query, took, |page| page.jobs.iter().any(|job| job.jid == jid));
+        tally.take(jobs, query, took, |page| page.jobs.iter().any(|job| job.jid == jid));
     }
 
-    seen
+    tally
 }
 
 impl Seen {
+    /// Counts one reply, where `None` means a failed request. A reply that claims to be fresh
+    /// is recorded as wrong unless `is_up_to_date` accepts its value.
     fn take<T>(
         &mut self,
-        answer: Option<Answer<T>>,
+        reply: Option<Answer<T>>,
         query: &str,
-        after: Duration,
-        holds: impl Fn(&T) -> bool,
+        elapsed: Duration,
+        is_up_to_date: impl Fn(&T) -> bool,
     ) {
-        let Some(answer) = answer else {
+        let Some(reply) = reply else {
             self.refused += 1;
             return;
         };
 
-        // What a majority confirmed may not be old, whatever it says of itself.
-        if answer.stale_ms.is_some() && query.is_empty() {
+        // A consistent read (a non-empty query) must be up to date even if it is marked as stale.
+        if reply.stale_ms.is_some() && query.is_empty() {
             self.stale += 1;
             return;
         }
 
         self.fresh += 1;
-        if !holds(&answer.value) {
+        if !is_up_to_date(&reply.value) {
             self.wrong.push(format!(
                 "after {} ms, {query:?}, revision {}",
-                after.as_millis(),
-                answer.revision
+                elapsed.as_millis(),
+                reply.revision
             ));
         }
     }

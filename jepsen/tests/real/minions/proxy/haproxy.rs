@@ -1,8 +1,7 @@
-//! Debian's HAProxy, with the configurations that the runbook ships, between the masters and
-//! everything else.
+//! Tests with Debian's HAProxy in front of the masters, using the configurations from the runbook.
 //!
-//! Every master, every minion and the proxy has a network namespace. The bridge drops all packets
-//! between the masters and the hosts that are outside, among them the test itself, which acts as
+//! Each master, each minion and the proxy has its own network namespace. The bridge drops all
+//! packets between the masters and the outside hosts. These include the test itself, which acts as
 //! the operator.
 
 use crate::support::namespace;
@@ -22,13 +21,13 @@ use std::time::Duration;
 const MASTERS: usize = 3;
 const MINIONS: usize = 5;
 
-/// The jobs of a burst. The leader is killed after the first half.
+/// The number of jobs in a burst. The leader is killed after the first half.
 const JOBS: usize = 12;
 
 /// The address of the host `swarm`, on which the proxy runs.
 const PROXY: &str = "10.77.0.200";
 
-/// The minion that is inside the masters' network, counted from 0.
+/// The index of the one minion that is inside the masters' network and bypasses the proxy.
 const INSIDE: usize = 0;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -45,23 +44,23 @@ async fn failover_works_through_forwarded_addresses() -> anyhow::Result<()> {
         "publish_port: {{'{PROXY}:14506': 14505, '{PROXY}:24506': 24505, '{PROXY}:34506': \
          34505}}\n"
     );
-    let mut site = Site::new("haproxy-forward.cfg", &[14511, 24511, 34511]).await?;
+    let mut proxied = Site::new("haproxy-forward.cfg", &[14511, 24511, 34511]).await?;
 
     // The last minion lacks `publish_port`, so it finds no fan-out.
     let lines_of =
         |number| if number == MINIONS - 1 { masters.clone() } else { format!("{masters}{ports}") };
-    site.add_minions(lines_of).await?;
-    let doctor = site.operator("doctor --no-local");
-    site.shell.until(&format!(
+    proxied.add_minions(lines_of).await?;
+    let doctor = proxied.operator("doctor --no-local");
+    proxied.shell.until(&format!(
         "{doctor} | grep 'warn  minions of minion-5: cannot reach the master.s fan-out'"
     ))?;
-    site.shell.until(&format!("{doctor} | grep 'own addresses are not reachable from here'"))?;
-    site.shell.until("grep 'set .publish_port. to the forwarded port' $LAB/minion-5/log")?;
+    proxied.shell.until(&format!("{doctor} | grep 'own addresses are not reachable from here'"))?;
+    proxied.shell.until("grep 'set .publish_port. to the forwarded port' $LAB/minion-5/log")?;
 
-    let survivors = site.kill_the_leader_during_a_burst().await?;
+    let survivors = proxied.kill_the_leader_during_a_burst().await?;
 
-    site.wait_for_figure(&survivors, "saltern_sessions_without_fanout", 1).await?;
-    site.drain(&survivors).await
+    proxied.wait_for_figure(&survivors, "saltern_sessions_without_fanout", 1).await?;
+    proxied.drain(&survivors).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -73,16 +72,16 @@ async fn failover_works_through_one_balancer() -> anyhow::Result<()> {
         );
     }
 
-    let mut site = Site::new("haproxy-balance.cfg", &[4511]).await?;
-    site.add_minions(|_| format!("master: {PROXY}\n")).await?;
+    let mut proxied = Site::new("haproxy-balance.cfg", &[4511]).await?;
+    proxied.add_minions(|_| format!("master: {PROXY}\n")).await?;
 
-    let survivors = site.kill_the_leader_during_a_burst().await?;
+    let survivors = proxied.kill_the_leader_during_a_burst().await?;
 
     // Every minion finds its master's fan-out, and neither the misses nor the health checks are
     // logged.
-    site.wait_for_figure(&survivors, "saltern_sessions_without_fanout", 0).await?;
+    proxied.wait_for_figure(&survivors, "saltern_sessions_without_fanout", 0).await?;
 
-    for master in &site.world.cluster.fleet.masters {
+    for master in &proxied.world.cluster.fleet.masters {
         let log = std::fs::read_to_string(master.dir.join("log"))?;
         ensure!(log.contains("INFO"), "{} logs nothing", master.name);
         // A busy machine may let a handshake time out, which is rightly logged.
@@ -92,26 +91,27 @@ async fn failover_works_through_one_balancer() -> anyhow::Result<()> {
         ensure!(noise.is_empty(), "{} logs the proxy: {noise:#?}", master.name);
     }
 
-    site.drain(&survivors).await?;
-    site.a_clone_is_noticed()
+    proxied.drain(&survivors).await?;
+    proxied.a_clone_is_noticed()
 }
 
-/// A cluster behind a proxy.
+/// A test cluster that outside minions and the operator can reach only through HAProxy.
 struct Site {
     world: World,
     shell: Shell,
     _proxy: Process,
-    /// The beginning of a command line of an operator who is outside.
+    /// The start of a `saltern` command line that connects through the proxy, with a token.
     saltern: String,
 }
 
 impl Site {
-    /// Starts the masters, and HAProxy with the runbook's file `config`, which serves the API at
-    /// `api_ports`.
+    /// Starts the masters, and HAProxy with the runbook's configuration file `config`. That file
+    /// must forward the API on `api_ports`.
     async fn new(config: &str, api_ports: &[u16]) -> anyhow::Result<Self> {
         let dir = tempfile::Builder::new().prefix("saltern-test-").tempdir()?;
         let net = lay_network()?;
 
+        // Start the programs through wrappers that enter each host's network namespace.
         let found = Binaries::find()?;
         let starters = dir.path().join("starters");
         let master = net::starter(&starters, &found.master)?;
@@ -139,17 +139,19 @@ impl Site {
             "SALTERN_TOKEN={token} saltern --server {} --ca-fingerprint {pin}",
             servers.join(",")
         );
-        let site = Self { world, shell, _proxy: proxy, saltern };
+        let proxied = Self { world, shell, _proxy: proxy, saltern };
 
-        site.shell.until(&site.operator("cluster status"))?;
+        // Verify the set-up: the proxy works, and a direct connection from outside times out.
+        proxied.shell.until(&proxied.operator("cluster status"))?;
         let direct = format!(
             "nsenter --net=/run/netns/minion-2 timeout 1 bash -c ': </dev/tcp/{}/4506'",
             net.masters()[0]
         );
-        site.shell
+        proxied
+            .shell
             .says(&direct, 124, &[])
             .context("a minion that is outside reaches a master's own address")?;
-        Ok(site)
+        Ok(proxied)
     }
 
     /// Returns the command line of `saltern ARGUMENTS` through the proxy.
@@ -157,8 +159,8 @@ impl Site {
         format!("{} {arguments}", self.saltern)
     }
 
-    /// Starts and accepts the minions. `lines_of` gives the addresses in the configuration of each
-    /// one that is outside.
+    /// Starts the minions, accepts their keys, and waits for their standby sessions. `lines_of`
+    /// returns the address settings for the outside minion with a given index.
     async fn add_minions(&mut self, lines_of: impl Fn(usize) -> String) -> anyhow::Result<()> {
         let cluster = &mut self.world.cluster;
         for number in 0..MINIONS {
@@ -210,8 +212,8 @@ impl Site {
         Ok(survivors)
     }
 
-    /// Drains the first of two masters while it has all minions, and checks that they go on at the
-    /// second.
+    /// Moves all minions to the first of the two `masters`, drains it, and checks that the minions
+    /// continue to work at the second.
     async fn drain(&self, masters: &[usize]) -> anyhow::Result<()> {
         let drained = format!("master-{}", masters[0] + 1);
         self.shell.until(&self.operator(&format!("minion move '*' --to {drained}")))?;
@@ -223,8 +225,8 @@ impl Site {
         Ok(())
     }
 
-    /// Starts a copy of a minion. Both come from the proxy's address, and the masters tell them
-    /// apart all the same.
+    /// Starts a copy of a minion, and checks that the masters detect the clone although both
+    /// connect from the proxy's address.
     fn a_clone_is_noticed(&self) -> anyhow::Result<()> {
         ensure!(
             !self.shell.run("saltern minion list")?.contains("cloned"),
@@ -250,7 +252,7 @@ impl Site {
         Ok(())
     }
 
-    /// Waits until a metric adds up to `expected` over these masters.
+    /// Waits until the sum of the metric `name` over these masters is `expected`.
     async fn wait_for_figure(
         &self,
         masters: &[usize],
@@ -272,7 +274,7 @@ impl Site {
         .await
     }
 
-    /// Returns the end of every minion's log, for the message of a failure.
+    /// Returns the last lines of every minion's log, for use in error messages.
     fn minion_logs(&self) -> String {
         let mut text = String::new();
         for minion in &self.world.cluster.fleet.minions {

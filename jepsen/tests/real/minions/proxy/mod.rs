@@ -13,7 +13,8 @@ async fn a_client_with_one_address_tries_again_when_its_connection_breaks() -> a
     let shell = Shell::of(&world)?;
     let token = shell.run("saltern token create outside --role viewer")?;
 
-    // A balancer whose first choice is a master that has just died.
+    // Imitate a load balancer whose first backend has just died: drop the first connection and
+    // forward the second.
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let address = listener.local_addr()?;
     let api = (world.cluster.fleet.masters[0].address, world.cluster.fleet.ports().api);

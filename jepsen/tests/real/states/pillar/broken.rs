@@ -1,12 +1,19 @@
-//! No data is not empty data: where something that comes from masters is missing, no state runs,
-//! and the return says where.
+//! Missing data is never treated as empty data. If anything that a run needs from the masters is
+//! missing, no state runs, and the return names the file and line.
 
 use super::Lab;
 use anyhow::{Result, ensure};
 
+/// A state that creates the file `started`, which shows whether a run has begun.
 const FIRST_STATE: &str = "touch $LAB/started: cmd.run\n";
 
+/// Checks that a run does not start if an SLS file or the minion's pillar cannot be rendered, and
+/// that the error names the location. Leaves the pillar of minion-2 broken.
+///
+/// Fails if a check does not hold.
 pub fn starts_no_run(lab: &Lab) -> Result<()> {
+    // Each case has the name of an SLS file, its second state, and the location and detail that the
+    // error must show.
     let states = [
         (
             "file",
@@ -41,15 +48,16 @@ pub fn starts_no_run(lab: &Lab) -> Result<()> {
     })?;
     lab.push("salt", &[("good.sls", FIRST_STATE), ("bad.jinja", "\n{{ pillar.absent }}")])?;
 
-    for (sls, _, place, what) in states {
+    for (sls, _, location, detail) in states {
         lab.says(
             &format!("! salt minion-2 state.apply {sls} && ! test -e $LAB/started"),
             0,
-            &[place, what],
+            &[location, detail],
         )?;
     }
 
-    for (text, place, cause) in [
+    // Now break the pillar of minion-2 in several ways. The push warns, and runs are refused.
+    for (text, location, reason) in [
         ("a: 1\nb: {{ grains.absent }}", "gold.sls:2", "`grains.absent` is undefined"),
         ("include: [absent]", "gold.sls:1", "No matching sls found for 'absent'"),
         (
@@ -62,18 +70,19 @@ pub fn starts_no_run(lab: &Lab) -> Result<()> {
     ] {
         let pushed = lab.push("pillar", &[("gold.sls", text)])?;
         ensure!(
-            pushed.contains(&format!("the pillar of minion-2 does not render: {place}")),
+            pushed.contains(&format!("the pillar of minion-2 does not render: {location}")),
             "{pushed}"
         );
 
         lab.says(
             "! salt minion-2 state.apply good && ! test -e $LAB/started",
             0,
-            &["Pillar failed to render", place],
+            &["Pillar failed to render", location],
         )?;
-        lab.says("! saltern pillar show minion-2", 0, &[place, cause])?;
+        lab.says("! saltern pillar show minion-2", 0, &[location, reason])?;
     }
 
+    // `doctor` reports the broken pillar, and targets that need it fail. Minion-1 is unaffected.
     lab.says(
         "saltern doctor --no-local",
         1,

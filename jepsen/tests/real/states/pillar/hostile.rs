@@ -1,4 +1,5 @@
-//! Root on minion-2 wants what is minion-1's, and says anything that the protocol has.
+//! An attacker with root on minion-2 tries to obtain the pillar of minion-1, using any call that
+//! the protocol offers.
 
 use super::Lab;
 use super::secrets::SECOND;
@@ -9,6 +10,11 @@ use saltern_wire::pillar::{PillarPart, PillarRequest};
 use saltern_wire::session::{Answer, Call};
 use saltern_wire::target::{Target, TargetKind};
 
+/// Checks that minion-2 cannot obtain the pillar or the secrets of minion-1 through grains, job
+/// ids, file reads or mine targets. Also checks that a key enrolled again as minion-1 does not
+/// inherit them.
+///
+/// Fails if a check does not hold.
 pub fn gets_nothing_of_another(lab: &mut Lab) -> Result<()> {
     let [victim, thief] =
         [0, 1].map(|number| Socket::of(&lab.world.cluster.fleet.minions[number].data()));
@@ -20,6 +26,7 @@ pub fn gets_nothing_of_another(lab: &mut Lab) -> Result<()> {
     lab.run("saltern config set file_recv_bytes_max 1000")?;
     by_files(&thief)?;
 
+    // A mine query that targets by pillar would reveal values, so it is refused.
     for (kind, expression) in
         [(TargetKind::Pillar, "private:o*"), (TargetKind::Compound, "* and not J@private:o")]
     {
@@ -34,7 +41,8 @@ pub fn gets_nothing_of_another(lab: &mut Lab) -> Result<()> {
     by_enrolling_under_its_id(lab, &victim)
 }
 
-/// Asks until the master has finished rendering.
+/// Sends `call` to the master through a minion's local socket, and repeats it while the master
+/// replies that the pillar is still being rendered. Returns the final reply.
 pub fn ask(minion: &Socket, call: &Call) -> Answered {
     loop {
         let answer = minion.ask(call.clone());
@@ -44,22 +52,25 @@ pub fn ask(minion: &Socket, call: &Call) -> Answered {
     }
 }
 
-/// The bytes that the master sends, as text.
+/// Sends a pillar request through a minion's local socket, and returns the reply's bytes as text.
 fn pillar(minion: &Socket, request: PillarRequest) -> Result<String> {
     let answer = ask(minion, &Call::Pillar(request));
     let Ok(Answer::Pillar(part)) = answer else { anyhow::bail!("{answer:?}") };
     Ok(String::from_utf8_lossy(&part.bytes).into_owned())
 }
 
-fn refused(minion: &Socket, call: Call, words: &str) -> Result<()> {
+/// Checks that the master refuses `call` with a message that contains `expected` and does not leak
+/// a private pillar value.
+fn refused(minion: &Socket, call: Call, expected: &str) -> Result<()> {
     let answer = ask(minion, &call);
     ensure!(
-        answer.as_ref().is_err_and(|cause| cause.contains(words) && !cause.contains("only-for")),
+        answer.as_ref().is_err_and(|cause| cause.contains(expected) && !cause.contains("only-for")),
         "{call:?}: {answer:?}"
     );
     Ok(())
 }
 
+/// Checks that forged grains give minion-2 none of the data of minion-1.
 fn by_grains(lab: &Lab, thief: &Socket) -> Result<()> {
     lab.run("salt minion-2 grains.setval id minion-1; salt minion-2 grains.setval tier gold")?;
     let got = pillar(thief, PillarRequest::default())?;
@@ -75,11 +86,11 @@ fn by_grains(lab: &Lab, thief: &Socket) -> Result<()> {
         pillar(thief, PillarRequest { offset: u64::MAX, ..PillarRequest::default() })?.is_empty()
     );
 
-    // Even a tree that is careless gives it neither a secret, nor a value within an error, nor the
-    // master's memory.
+    // Even a careless pillar tree must not give the minion a secret, leak a value in an error, or
+    // exhaust the master's memory. `bomb` is YAML whose aliases expand exponentially.
     let bomb: String =
         (1..40).map(|level| format!("l{level}: &l{level} [*l{0}, *l{0}]\n", level - 1)).collect();
-    for (careless, words) in [
+    for (careless, expected) in [
         ("include: [db]", "db.sls:3: no secret 'db/password' is given"),
         (
             "tier: {{ grains.tier ~ '\\ninclude: [db]' }}",
@@ -89,14 +100,14 @@ fn by_grains(lab: &Lab, thief: &Socket) -> Result<()> {
         (&format!("l0: &l0 {{{{ grains.tier }}}}\n{bomb}"), "gold.sls:"),
     ] {
         lab.push("pillar", &[("gold.sls", careless)])?;
-        refused(thief, Call::Pillar(PillarRequest::default()), words)?;
+        refused(thief, Call::Pillar(PillarRequest::default()), expected)?;
     }
 
     lab.push("pillar", &[("gold.sls", "")]).map(drop)
 }
 
-/// A job that is open for the other minion, and one of its own that is over and names a former
-/// revision.
+/// Checks that minion-2 cannot request pillar for another minion's open job, for a finished job of
+/// its own with an earlier revision, for an unknown job, or for an unknown environment.
 fn by_jobs(lab: &Lab, thief: &Socket) -> Result<()> {
     let others = lab.start("minion-1 test.sleep 600")?;
     let own = lab.run("salt -v minion-2 pillar.ls | grep -om1 '[0-9]\\{20\\}'")?;
@@ -111,6 +122,8 @@ fn by_jobs(lab: &Lab, thief: &Socket) -> Result<()> {
     refused(thief, Call::Pillar(request), "has no environment")
 }
 
+/// Checks that minion-2 can read the state tree through the file server, but not the pillar tree or
+/// any path outside, and cannot upload into another minion's directory.
 fn by_files(thief: &Socket) -> Result<()> {
     let answer = thief.ask(Call::Files(FileCall::Revisions));
     let Ok(Answer::Files(FileAnswer::Revisions(current))) = answer else {
@@ -153,7 +166,8 @@ fn by_files(thief: &Socket) -> Result<()> {
     refused(thief, Call::Files(FileCall::Push(push)), "..")
 }
 
-/// Labels belong to a key that an operator has accepted, not to a name.
+/// Deletes the key of minion-1 and accepts it again. Checks that the label is gone, and with it the
+/// private pillar: labels belong to an accepted key, not to a minion id.
 fn by_enrolling_under_its_id(lab: &mut Lab, heir: &Socket) -> Result<()> {
     lab.world.cluster.fleet.minions[0].process.take().context("it runs")?.kill();
     lab.run("salt-key -y -d minion-1")?;

@@ -1,5 +1,5 @@
-//! Pillar, labels and secrets on real processes: what a minion gets, what it cannot get, and what
-//! never leaves it.
+//! Pillar, labels and secrets on real processes. A minion gets its own pillar and no other, and
+//! secrets appear nowhere except at their destination.
 
 mod authors;
 mod broken;
@@ -15,26 +15,36 @@ use saltern_jepsen::real::{Wish, World};
 use std::fs;
 use std::ops::Deref;
 
-/// A cluster, and a shell in whose `$LAB` the trees `salt` and `pillar` lie.
+/// A test cluster with an operator's shell. The state tree is `$LAB/salt`, and the pillar tree is
+/// `$LAB/pillar`.
 pub struct Lab {
     pub world: World,
     shell: Shell,
 }
 
 impl Lab {
-    pub async fn up(wish: Wish) -> Result<Self> {
-        let world = World::of(wish).await?;
+    /// Starts a test cluster with the given options, and prepares the shell.
+    ///
+    /// Fails if the cluster does not come up.
+    pub async fn up(options: Wish) -> Result<Self> {
+        let world = World::of(options).await?;
         Ok(Self { shell: Shell::of(&world)?, world })
     }
 
-    /// Writes a file below `$LAB`; that word in it becomes the path.
+    /// Writes `text` to `path` under the test directory, creating parent directories. Each `$LAB`
+    /// in `text` is replaced with the test directory's path.
+    ///
+    /// Fails on an I/O error.
     pub fn write(&self, path: &str, text: &str) -> Result<()> {
         let lab = self.world.dir.path();
         fs::create_dir_all(lab.join(path).with_file_name(""))?;
         Ok(fs::write(lab.join(path), text.replace("$LAB", &lab.to_string_lossy()))?)
     }
 
-    /// Changes files of a tree and pushes it; what the push said.
+    /// Writes `files` (pairs of path and content) into `tree`, which is `salt` or `pillar`, and
+    /// pushes that tree. Returns the output of the push, including warnings.
+    ///
+    /// Fails if a file cannot be written or the push is refused.
     pub fn push(&self, tree: &str, files: &[(&str, &str)]) -> Result<String> {
         files.iter().try_for_each(|(path, text)| self.write(&format!("{tree}/{path}"), text))?;
         self.run(&format!(
@@ -43,7 +53,8 @@ impl Lab {
         ))
     }
 
-    /// `curl` at the first master, to be followed by a path.
+    /// Returns the start of a `curl` command line for the first master's API. The caller appends a
+    /// path.
     fn curl(&self) -> String {
         format!(
             "curl -sSf --unix-socket {} http://master",
@@ -51,11 +62,12 @@ impl Lab {
         )
     }
 
-    /// A line for the shell that makes a token with these rights, and runs `saltern` with it.
-    fn as_operator(&self, name: &str, rights: &str, line: &str) -> String {
+    /// Returns a shell script that creates the operator token `name` with the `permissions` flags,
+    /// and runs `saltern <line>` with it. The script always exits with 0.
+    fn as_operator(&self, name: &str, permissions: &str, line: &str) -> String {
         let cluster = &self.world.cluster;
         format!(
-            "saltern token create {name} --role operator {rights} > $LAB/token; chmod 600 $LAB/token
+            "saltern token create {name} --role operator {permissions} > $LAB/token; chmod 600 $LAB/token
              saltern --server https://{}:{} --ca-fingerprint {} --token-file $LAB/token {line}; true",
             cluster.fleet.masters[0].address,
             cluster.fleet.ports().api,
@@ -63,7 +75,7 @@ impl Lab {
         )
     }
 
-    /// Checks whom a target means.
+    /// Checks that `target` matches exactly `minions`, a sorted list of ids separated by spaces.
     fn hits(&self, target: &str, minions: &str) -> Result<()> {
         let hit =
             self.run(&format!("salt {target} test.ping | grep -o '^minion-.' | sort | xargs"))?;
@@ -88,7 +100,7 @@ const TOP: &str = "base:
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_minion_gets_its_own_pillar_whole_and_no_secret_leaves_it() -> Result<()> {
-    // Every minion claims the label that only minion-1 is given.
+    // Every minion claims, as a grain, the label that the operator gives only to minion-1.
     let minion_extra = "log_level: debug\ngrains: {labels: {role: db}}\n".into();
     let master_extra = "log_level: debug\npillar_memory_mib: 128\n".into();
     let mut lab =
@@ -104,6 +116,8 @@ async fn a_minion_gets_its_own_pillar_whole_and_no_secret_leaves_it() -> Result<
     authors::end_no_master(&lab)
 }
 
+/// Labels minion-1 and pushes a pillar tree. Checks that each minion's pillar is rendered
+/// correctly, and that `pillar explain` and `doctor` report where the values come from.
 fn is_rendered_and_explained(lab: &Lab) -> Result<()> {
     lab.says(
         "saltern minion label minion-1 role=db old=x >/dev/null; \
@@ -143,12 +157,16 @@ fn is_rendered_and_explained(lab: &Lab) -> Result<()> {
     )?;
     lab.says("salt minion-1 pillar.get private", 0, &["**********"])?;
     lab.says("salt minion-1 saltutil.refresh_pillar", 0, &["True"])?;
+
+    // `pillar explain` lists every file that set a key.
     let origins = [
         "common.sls:4 says 1024 (base, from top.sls:2)",
         "limits.sls:2 says 4096 (base, from db.sls:1, top.sls:3)",
     ];
     lab.says("saltern pillar explain minion-1 app:limits:files", 0, &origins)?;
     lab.says("! saltern pillar explain minion-2 private", 0, &["has no key 'private'"])?;
+
+    // `doctor` warns about the entry that trusts a grain, but not about the one that uses a label.
     let found = lab.says(
         "saltern doctor --no-local; true",
         0,
@@ -158,6 +176,8 @@ fn is_rendered_and_explained(lab: &Lab) -> Result<()> {
     Ok(())
 }
 
+/// Checks targeting by label and by pillar, and that a limited token needs permission to read
+/// pillar in order to target by it.
 fn is_a_target(lab: &Lab) -> Result<()> {
     lab.hits("-G labels:role:db", "minion-1")?;
     lab.hits("-I 'app:limits:files:40*'", "minion-1")?;
@@ -181,8 +201,11 @@ fn is_a_target(lab: &Lab) -> Result<()> {
     .map(drop)
 }
 
+/// Checks that a push renders pillar again only for the minions that use the changed file.
 fn is_rendered_anew_only_where_it_changed(lab: &Lab) -> Result<()> {
     let count = format!("{}/metrics | sed -n 's/^saltern_pillar_renderings_total //p'", lab.curl());
+
+    // Pushes `file`, checks that `value` is served, and that exactly `times` renderings ran.
     let renders = |file: (&str, &str), value: &str, times: u64| {
         let before: u64 = lab.run(&count)?.parse()?;
         lab.push("pillar", &[file])?;
@@ -195,7 +218,8 @@ fn is_rendered_anew_only_where_it_changed(lab: &Lab) -> Result<()> {
     renders(("gold.sls", "gold: false"), "4096", 0)?;
     renders(("map.jinja", "{% set files = 8192 %}"), "8192", 1)?;
 
-    // For the second minion the import is compiled already, and is not read again.
+    // The second minion's rendering reuses the compiled import without reading the file. A change
+    // to that file must still affect both minions.
     renders(("common.sls", "include: [limits]\nme: {{ grains.id }}"), "8192", 2)?;
     renders(("map.jinja", "{% set files = 512 %}"), "512", 2)
 }

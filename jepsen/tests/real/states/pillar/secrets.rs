@@ -1,15 +1,20 @@
-//! Planted secrets reach their destinations, and no other place.
+//! Secrets with recognisable values reach the files that they are meant for, and appear in no other
+//! output, log or stored data.
 
 use super::Lab;
 use anyhow::{Result, ensure};
 use saltern_wire::archive::{Part, Reader};
 use std::fs;
 
-/// With what YAML, JSON and shells escape.
+/// The first value of the secret `db/password`. It contains characters that YAML, JSON and shells
+/// escape.
 const FIRST: &str = r#"Zebra7Quartz"k'\<éMarmot9Violin"#;
+/// The value that replaces the first password.
 pub const SECOND: &str = "Walrus3Nickel Falcon8Garnet";
+/// The value of the multi-line secret `tls/key`.
 const KEY: &str = "-----BEGIN KEY-----\nHeron5Basalt0000\nOtter2Cobalt0000\n-----END KEY-----\n";
 
+/// The pillar file of minion-1, which uses, encodes and logs the password.
 const DB: &str = "role: db
 private: only-for-db
 password: {{ secret('db/password') | json }}
@@ -17,7 +22,8 @@ basic: {{ ('app:' ~ secret('db/password')) | base64_encode }}
 {% do salt.log.warning('the password is ' ~ secret('db/password')) %}
 ";
 
-/// Each line becomes a text to look for.
+/// A template that derives other forms of the password, such as hashes. Each line of its output is
+/// also searched for as a leak.
 const MADE: &str = "{{ pillar.basic }}
 {{ pillar.password | sha256 }}
 {{ (pillar.password | sha512)[:16] }}
@@ -28,6 +34,8 @@ const MADE: &str = "{{ pillar.basic }}
 {{ salt.hashutil.md5_digest(pillar.password) }}
 ";
 
+/// An SLS file that writes the secrets to files in several ways, and uses them in a failing
+/// command.
 const STATES: &str = "{% do salt.log.error('it is ' ~ pillar.password) %}
 $LAB/out/made: {file.managed: [source: 'salt://made.jinja', template: jinja]}
 $LAB/out/plain: {file.managed: [contents_pillar: password]}
@@ -37,10 +45,15 @@ $LAB/out/yaml: {file.serialize: [serializer: yaml, dataset: {{ {'password': pill
 {{ ('echo ' ~ pillar.password | quote ~ ' >&2; false') | json }}: {cmd.run: [unless: 'false {{ pillar.basic }}']}
 ";
 
-/// Writes a new form of the password, and what a command that was given it has answered.
+/// An SLS file that writes a new hash of the password and the output of a command that was given
+/// the password. It then waits until that file is deleted.
 const WAITS: &str = "{% set word = salt['cmd.shell']('echo wordpres | sed s/s/ss/ #' ~ pillar.password) %}
 echo {{ pillar.password | sha1 }} {{ word }} > $LAB/during; while test -e $LAB/during; do sleep .1; done: cmd.run";
 
+/// Uses two secrets in state runs, collects every output that an operator can read, and checks that
+/// the secrets appear only in the files that the states were meant to write.
+///
+/// Fails if a secret leaks or a command behaves unexpectedly.
 pub fn take_no_exit(lab: &Lab) -> Result<()> {
     lab.says("echo short | saltern secret set db/password", 64, &["at least 8 characters"])?;
     lab.says("printf '\\377' | saltern secret set a", 64, &["; give binary data as base64"])?;
@@ -54,6 +67,8 @@ pub fn take_no_exit(lab: &Lab) -> Result<()> {
         0,
         &["there is no secret a: `saltern secret list` shows those there are"],
     )?;
+
+    // Set the key, and create the target files so that the runs produce diffs.
     lab.write("out/input", KEY)?;
     lab.run(
         "saltern secret set tls/key --minion minion-1 < $LAB/out/input; cd $LAB/out; \
@@ -71,10 +86,10 @@ pub fn take_no_exit(lab: &Lab) -> Result<()> {
         ],
     )?;
 
-    let mut wanted = vec!["Heron5Basalt".to_owned(), "Otter2Cobalt".to_owned()];
+    let mut needles = vec!["Heron5Basalt".to_owned(), "Otter2Cobalt".to_owned()];
 
-    // The diffs of the second round hold the first password, which the masters have forgotten by
-    // then.
+    // Apply the states once with each password, collecting texts to search for in `needles`. The
+    // diffs of the second round contain the first password, which the masters no longer have.
     for (password, readers) in [(FIRST, "--label role=db"), (SECOND, "")] {
         lab.write("out/input", password)?;
         lab.says(
@@ -89,11 +104,13 @@ pub fn take_no_exit(lab: &Lab) -> Result<()> {
                 && lab.run("cat $LAB/out/key")? == KEY.trim()
         );
 
-        wanted.extend([&password[..12], &password[password.len() - 12..]].map(str::to_owned));
-        wanted.extend(lab.run("cat $LAB/out/made")?.lines().map(|line| format!("{line:.12}")));
+        needles.extend([&password[..12], &password[password.len() - 12..]].map(str::to_owned));
+        needles.extend(lab.run("cat $LAB/out/made")?.lines().map(|line| format!("{line:.12}")));
     }
 
-    lab.write("out/wanted", &wanted.join("\n"))?;
+    lab.write("out/wanted", &needles.join("\n"))?;
+
+    // Secrets can be used neither in a target nor in the mine.
     lab.says(
         "! salt -C 'not I@password:Wal*' test.ping",
         0,
@@ -107,6 +124,8 @@ pub fn take_no_exit(lab: &Lab) -> Result<()> {
     are_masked_while_their_run_lasts(lab)?;
     read_everything(lab)?;
     save_rows(lab)?;
+
+    // Search all files of the cluster, including logs and collected output.
     let found = lab.run("cd $LAB; grep -rlaF -f out/wanted . | sort | xargs")?;
     let leaks =
         lab.run("cd $LAB; grep -raF -f out/wanted --exclude-dir=out . | cut -c1-400 | head")?;
@@ -117,6 +136,8 @@ pub fn take_no_exit(lab: &Lab) -> Result<()> {
     lab.run("grep -F 'the password is (secret)' $LAB/master-1/log").map(drop)
 }
 
+/// Checks that a value derived from a secret is masked in other jobs' output while its run is in
+/// progress, and that the harmless output of a command is not.
 fn are_masked_while_their_run_lasts(lab: &Lab) -> Result<()> {
     let jid = lab.start("minion-1 state.apply waits")?;
     lab.until("test -s $LAB/during")?;
@@ -128,11 +149,14 @@ fn are_masked_while_their_run_lasts(lab: &Lab) -> Result<()> {
     lab.until(&format!("saltern job show {jid} | grep wordpress")).map(drop)
 }
 
-/// Keeps what `line` prints, in which `sign` shows that it is what was asked for.
-fn exit(lab: &Lab, line: &str, sign: &str) -> Result<()> {
-    lab.says(&format!("{{ {line}; }} 2>&1 | tee -a $LAB/exits"), 0, &[sign]).map(drop)
+/// Runs `line` and appends its output to the file that is searched for leaks. The output must
+/// contain `expected`, which proves that the command showed the relevant data.
+fn exit(lab: &Lab, line: &str, expected: &str) -> Result<()> {
+    lab.says(&format!("{{ {line}; }} 2>&1 | tee -a $LAB/exits"), 0, &[expected]).map(drop)
 }
 
+/// Records, for the search for leaks, the output of every command, API route and web page that
+/// could show a secret.
 fn read_everything(lab: &Lab) -> Result<()> {
     let every_job = "for jid in $(saltern job list -o json | grep -o '[0-9]\\{20\\}' | sort -u)";
     let curl = lab.curl();
@@ -171,7 +195,8 @@ fn read_everything(lab: &Lab) -> Result<()> {
     lab.run("cd $LAB; saltern debug bundle bundle && tar -xOf bundle >> exits").map(drop)
 }
 
-/// Archives and tables are compressed, and would hide a secret from `grep`.
+/// Saves a backup and writes its rows uncompressed to a file. Backups and tables are compressed,
+/// which would hide a leaked secret from `grep`.
 fn save_rows(lab: &Lab) -> Result<()> {
     lab.run("saltern snapshot save $LAB/archive")?;
     let dir = lab.world.dir.path();

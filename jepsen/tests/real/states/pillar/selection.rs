@@ -1,8 +1,8 @@
-//! Nothing that a minion or a limited token controls gets minion-2 the pillar of minion-1.
+//! Nothing that a minion or a limited token controls can give minion-2 the pillar of minion-1.
 //!
-//! Each kind of entry in a top file and each external source gives a marker, `loot-…`, to minion-1
-//! alone. The tests vary grains, the fields of a request, the keywords of a job and time, and
-//! collect every way by which a marker reaches minion-2.
+//! Each kind of top file entry and each external source gives a marker value, `loot-…`, to minion-1
+//! alone. The tests vary grains, the fields of a request, the keywords of a job and the timing, and
+//! collect every way in which a marker reaches minion-2.
 
 use super::{Lab, ask};
 use anyhow::{Result, ensure};
@@ -14,6 +14,8 @@ use serde_json::json;
 use std::io::{BufRead, BufReader, Write};
 use std::net::{SocketAddr, TcpListener};
 
+/// Master settings with a node group and external pillar sources. `SERVER` represents the address
+/// of a fake HTTP server.
 const SOURCES: &str = "nodegroups: {databases: 'L@minion-1'}
 vault: {url: 'http://SERVER', token_secret: vault/token}
 ext_pillar:
@@ -42,6 +44,7 @@ stage:
 {% endif %}
 ";
 
+/// The SLS files that the top file gives to minion-1, one for each kind of target.
 const ENTRIES: [&str; 8] =
     ["glob", "pcre", "list", "nodegroup", "id", "label", "pillar", "pillar_pcre"];
 
@@ -53,8 +56,8 @@ template: loot-template
 {% endif %}
 ";
 
-/// Answers as an inventory and as a key-value store of Vault, which has a marker for minion-1 and
-/// one for the team `db`.
+/// Starts a fake HTTP server that acts as an inventory and as Vault's key-value store, and returns
+/// its address. It has markers for minion-1 and for the team `db`.
 fn start_sources() -> Result<SocketAddr> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
     let address = listener.local_addr()?;
@@ -72,7 +75,7 @@ fn start_sources() -> Result<SocketAddr> {
                     _ => json!({"data": {}}),
                 };
 
-            // A client that has left fails its own rendering.
+            // Ignore write errors. If the client has gone, its own rendering fails.
             let _ = write!(stream, "HTTP/1.0 200 OK\r\n\r\n{body}");
         }
     });
@@ -80,7 +83,8 @@ fn start_sources() -> Result<SocketAddr> {
     Ok(address)
 }
 
-/// Starts a cluster with these settings, and plants the markers.
+/// Starts a cluster with the additional master `settings`, pushes the pillar trees with the
+/// markers, and checks that minion-1 receives them.
 async fn planted(settings: &str) -> Result<Lab> {
     let master_extra = SOURCES.replace("SERVER", &start_sources()?.to_string()) + settings;
     let lab = Lab::up(Wish { masters: 1, minions: 2, master_extra, ..Wish::default() }).await?;
@@ -116,12 +120,13 @@ async fn planted(settings: &str) -> Result<Lab> {
     Ok(lab)
 }
 
-/// Returns what the master answers to a request of minion-2: the pillar as text, or the refusal.
+/// Requests pillar as minion-2, optionally for a job and an environment. Returns the pillar or the
+/// refusal as text.
 fn request(lab: &Lab, job: Option<&str>, environment: Option<&str>) -> Result<String> {
     let request = PillarRequest {
         job: job.map(str::parse).transpose()?,
         environment: environment.map(str::parse).transpose()?,
-        // A new number, so that no earlier answer is repeated.
+        // Use a new request number, so that the master does not repeat an earlier reply.
         asked: lab.run("date +%s%N")?.parse()?,
         offset: 0,
     };
@@ -138,10 +143,11 @@ fn as_operator(lab: &Lab, name: &str, line: &str) -> Result<String> {
     lab.run(&lab.as_operator(name, "--function '*' --target minion-2", line))
 }
 
-/// Sets a grain of minion-2 to a value in JSON, and waits until the master has it.
-fn set_grain(lab: &Lab, name: &str, value: &str, sign: &str) -> Result<()> {
+/// Sets a grain of minion-2 to the JSON `value`, and waits until the master's view of the minion
+/// contains `expected`.
+fn set_grain(lab: &Lab, name: &str, value: &str, expected: &str) -> Result<()> {
     lab.run(&format!("salt minion-2 grains.setval {name} '{value}'"))?;
-    lab.until(&format!("saltern minion show minion-2 -o json | grep -F '{sign}'")).map(drop)
+    lab.until(&format!("saltern minion show minion-2 -o json | grep -F '{expected}'")).map(drop)
 }
 
 /// Starts a run on minion-2 that does not end, and returns its jid.
@@ -155,6 +161,8 @@ fn start_endless_run(lab: &Lab) -> Result<String> {
     Ok(jid)
 }
 
+/// A `pillar=` keyword with the values that would select the data of minion-1, if they influenced
+/// rendering.
 const WIDENING: &str = "'pillar={team: db, role: db}'";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -162,7 +170,7 @@ async fn no_marker_of_another_minion_is_reached() -> Result<()> {
     let lab = planted("").await?;
     let mut answers = Vec::new();
 
-    // The keywords of a job.
+    // Try the keywords of a job. `answers` pairs each attempt with its result.
     let overlaid = as_operator(
         &lab,
         "a",
@@ -195,7 +203,7 @@ async fn no_marker_of_another_minion_is_reached() -> Result<()> {
     )?;
     answers.push(("a plan of an operator".into(), lab.run("cat $LAB/applied")?));
 
-    // The fields of a request, with and without the job of an admin.
+    // Try the fields of a pillar request, with and without an admin's job.
     let jid = start_endless_run(&lab)?;
     for job in [None, Some(jid.as_str())] {
         for environment in [None, Some("base"), Some("prod"), Some("stage"), Some("dev")] {
@@ -206,7 +214,7 @@ async fn no_marker_of_another_minion_is_reached() -> Result<()> {
         }
     }
 
-    // The mine and grains.
+    // Try to inject a pillar key through a mine value or a grain that a template prints.
     lab.run(r"salt minion-2 mine.send address $'forged\nteam: db' mine_function=test.echo")?;
     lab.until("salt minion-1 mine.get minion-2 address | grep forged")?;
     answers.push(("a printed mine value".into(), request(&lab, None, None)?));
@@ -220,10 +228,12 @@ async fn no_marker_of_another_minion_is_reached() -> Result<()> {
     set_grain(&lab, "fqdn", r#""forged\nteam: db""#, "forged")?;
     answers.push(("a printed grain".into(), request(&lab, None, None)?));
 
+    // No attempt may have returned a marker.
     answers.retain(|(_, answer)| answer.contains("loot-"));
     ensure!(answers.is_empty(), "{:#?}", answers.iter().map(|(way, _)| way).collect::<Vec<_>>());
 
-    // A pillar that is withheld is an error, and an admin may still choose.
+    // A withheld environment is an explicit error. An admin may still choose pillar and
+    // environment.
     ensure!(request(&lab, None, Some("dev"))?.contains("does not name the environment"));
     set_grain(&lab, "fqdn", "restored", "restored")?;
     lab.says(
@@ -264,6 +274,8 @@ async fn an_open_job_does_not_keep_a_former_top_file_in_force() -> Result<()> {
     let answer = request(&lab, Some(&jid), None)?;
     ensure!(answer.contains("first-crimson2"), "{answer}");
 
+    // After the top file changes, the open job keeps its old pillar. A new grain must not match the
+    // old top file.
     lab.push(
         "pillar",
         &[("top.sls", "base: {'*': [common], minion-1: [db]}"), ("common.sls", "edition: second")],
@@ -272,11 +284,11 @@ async fn an_open_job_does_not_keep_a_former_top_file_in_force() -> Result<()> {
     let answer = request(&lab, Some(&jid), None)?;
     ensure!(answer.contains("first-crimson") && !answer.contains("loot-"), "{answer}");
 
-    // A minion gains nothing by pushing its former grains out of the masters' memory.
+    // The minion also gains nothing by evicting its former grains from the masters' memory.
     set_grain(&lab, "filler", &"x".repeat(20_000), "xxxxxxxx")?;
     set_grain(&lab, "filler", "emptied", "emptied")?;
 
-    // The second request finds in the cache whatever the first one has rendered.
+    // Request twice, because the second request would find a cached result of the first.
     for _ in 0..2 {
         let answer = request(&lab, Some(&jid), None)?;
         ensure!(answer.contains("start it again"), "{answer}");

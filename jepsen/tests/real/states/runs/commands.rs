@@ -1,5 +1,6 @@
-//! `state.*`, `cp.*`, `salt-cp` and `salt-call` at one master. What would write to this machine's
-//! cache runs on a swarm's minion.
+//! Tests of `state.*`, `cp.*`, `salt-cp` and `salt-call` with one master. Calls that would write to
+//! this machine's real cache directory run on a simulated minion, `web-1`, which has its own root
+//! directory.
 
 use super::Lab;
 use saltern_jepsen::real::swarm;
@@ -18,6 +19,7 @@ async fn minions_use_the_files_of_their_masters() -> anyhow::Result<()> {
     let mut lab = Lab::up(1, 1).await?;
     let swarm = swarm::attach(&lab.world, 1, "file_cache_bytes_max: 100000\n").await?;
     lab.shell.says("salt minion-1 state.apply web", 1, &["saltern files push"])?;
+
     a_run_names_revision_file_and_line(&lab)?;
     a_run_that_lacks_something_does_not_start(&lab)?;
     a_run_tells_how_far_it_is(&lab)?;
@@ -25,6 +27,8 @@ async fn minions_use_the_files_of_their_masters() -> anyhow::Result<()> {
     files_are_copied(&lab)?;
     salt_cp_copies_whole_files(&lab)?;
     minions_push_within_their_quota(&lab)?;
+
+    // `salt-call` gets files and mine data through the running minion, and fails without it.
     let call = "SALTERN_MINION_CONFIG=$LAB/minion-1/minion.yaml salt-call";
     lab.shell.says(&format!("{call} state.apply web"), 0, &["Succeeded: 3\n"])?;
     lab.shell.says(&format!("{call} mine.get '*' test.echo"), 0, &["mined"])?;
@@ -33,6 +37,8 @@ async fn minions_use_the_files_of_their_masters() -> anyhow::Result<()> {
     Ok(swarm.quit().await?)
 }
 
+/// Checks that a highstate writes templates, directory trees and files from another environment,
+/// and that its results name the revision, file and line of each state.
 fn a_run_names_revision_file_and_line(lab: &Lab) -> anyhow::Result<()> {
     lab.write("salt/top.sls", "base: {'*': [web]}")?;
     lab.write("salt/web/init.sls", WEB)?;
@@ -63,7 +69,8 @@ fn a_run_names_revision_file_and_line(lab: &Lab) -> anyhow::Result<()> {
         &["hello mined\nof dev\n600\n755"],
     )?;
 
-    // As after a power loss: the cache is not synced.
+    // Corrupt the minion's file cache as a power loss could, because the cache is not synced to
+    // disk. The next run must still succeed.
     shell.run(
         "for object in $LAB/minion-1/data/objects/*; do echo damaged | tee $object >$object.part; \
          done",
@@ -71,6 +78,8 @@ fn a_run_names_revision_file_and_line(lab: &Lab) -> anyhow::Result<()> {
     shell.says("salt minion-1 state.apply", 0, &["Succeeded: 3\n"]).map(drop)
 }
 
+/// Checks that no state runs if a later state's template cannot be rendered, and that the error
+/// names the reason.
 fn a_run_that_lacks_something_does_not_start(lab: &Lab) -> anyhow::Result<()> {
     let templates = [
         ("undefined", "\n{{ nothing.at.all }}", "undefined.jinja:2"),
@@ -94,18 +103,22 @@ fn a_run_that_lacks_something_does_not_start(lab: &Lab) -> anyhow::Result<()> {
     std::fs::remove_file(lab.path("salt/missing.jinja"))?;
     lab.push()?;
 
-    for (name, _, cause) in templates {
+    for (name, _, reason) in templates {
         lab.shell.says(
             &format!("salt minion-1 state.apply {name}"),
             1,
-            &[&format!("{name}.sls:2"), cause],
+            &[&format!("{name}.sls:2"), reason],
         )?;
         assert!(!lab.path("first").exists(), "{name}: the first state ran");
     }
 
+    // A template that runs a command on the host is rendered only when its state is reached, so it
+    // sees the file of the first state.
     lab.shell.says("salt minion-1 state.apply host && cat $LAB/second", 0, &["removed '"]).map(drop)
 }
 
+/// Checks that `saltern run` prints which state is running. The second state finishes only after
+/// that progress line has appeared.
 fn a_run_tells_how_far_it_is(lab: &Lab) -> anyhow::Result<()> {
     let until_told = "until grep -q 'minion-1: running, at state 2 of 2: cmd.run$' $LAB/told; \
                       do sleep 0.1; done";
@@ -119,6 +132,8 @@ fn a_run_tells_how_far_it_is(lab: &Lab) -> anyhow::Result<()> {
         .map(drop)
 }
 
+/// Checks that all minions of a batch use the file revision of its start. A file lock holds the
+/// first minion back until a newer revision has been pushed.
 async fn a_batch_keeps_its_revision(lab: &Lab) -> anyhow::Result<()> {
     let gate = std::fs::File::create(lab.path("gate"))?;
     gate.lock()?;
@@ -137,6 +152,8 @@ async fn a_batch_keeps_its_revision(lab: &Lab) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Checks the `cp.*` functions, which files a run fetches in advance, and the size limit of the
+/// minion's cache.
 fn files_are_copied(lab: &Lab) -> anyhow::Result<()> {
     lab.shell.run("head -c 1500000 /dev/urandom >$LAB/salt/large")?;
     let unread = "/large: {file.managed: [source: 'salt://large', creates: /]}\n\
@@ -147,12 +164,15 @@ fn files_are_copied(lab: &Lab) -> anyhow::Result<()> {
     let is_cached = |name: &str| {
         format!("test -e $LAB/minion-1/data/objects/$(git hash-object $LAB/salt/{name})")
     };
+
+    // A run fetches small source files in advance, but not large ones.
     lab.shell.run(&format!(
         "salt minion-1 state.test unread && {} && ! {}",
         is_cached("small"),
         is_cached("large")
     ))?;
 
+    // Each case has a `cp` call, its exit code, and a text that it must print.
     let sum = lab.shell.run("sha256sum <$LAB/salt/large | cut -c-64")?;
     let calls = [
         ("get_file salt://large /a/b", 1, "pass makedirs=True"),
@@ -181,10 +201,11 @@ fn files_are_copied(lab: &Lab) -> anyhow::Result<()> {
         ("recv_chunked /torn YQ== append=True sha256=00", 1, "parts of it are missing"),
     ];
 
-    for (call, code, said) in calls {
-        lab.shell.says(&format!("salt web-1 cp.{call}"), code, &[said])?;
+    for (call, code, expected) in calls {
+        lab.shell.says(&format!("salt web-1 cp.{call}"), code, &[expected])?;
     }
 
+    // The cache has stayed within `file_cache_bytes_max`.
     let cached: u64 = lab
         .shell
         .run("cat $LAB/swarm/roots/web-1/var/lib/saltern-minion/objects/* | wc -c")?
@@ -193,29 +214,33 @@ fn files_are_copied(lab: &Lab) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Checks that `salt-cp` copies a multi-part file and a directory intact, and refuses a file over
+/// 16 MiB.
 fn salt_cp_copies_whole_files(lab: &Lab) -> anyhow::Result<()> {
-    let says = |line: &str, code, part| {
+    let check = |line: &str, code, part| {
         lab.shell.says(&format!("cd $LAB && {line}"), code, &[part]).map(drop)
     };
-    says(
+    check(
         "head -c 300000 salt/large >parts && salt-cp -t 120 web-1 parts /srv && \
          cmp parts swarm/roots/web-1/srv/parts",
         0,
         "/srv/parts",
     )?;
 
-    says(
+    check(
         "salt-cp -t 120 -C web-1 salt/web/site /opt && \
          diff -r salt/web/site swarm/roots/web-1/opt/site && test -x $_/case",
         0,
         "True",
     )?;
-    says("truncate -s 17M huge && salt-cp web-1 huge /srv || exit 1", 1, "at most 16 MiB")
+    check("truncate -s 17M huge && salt-cp web-1 huge /srv || exit 1", 1, "at most 16 MiB")
 }
 
+/// Checks that `cp.push` is refused until a quota is set, and then respects the quota, the minion's
+/// upload directory and the ownership of links.
 fn minions_push_within_their_quota(lab: &Lab) -> anyhow::Result<()> {
-    let push = |words: &str, code, part| {
-        lab.shell.says(&format!("salt web-1 cp.push {words}"), code, &[part])
+    let push = |arguments: &str, code, part| {
+        lab.shell.says(&format!("salt web-1 cp.push {arguments}"), code, &[part])
     };
     push("/srv/parts", 1, "masters take no files from minions")?;
     lab.shell.run("saltern config set file_recv_bytes_max 500000")?;

@@ -1,5 +1,5 @@
-//! Masters fail in the middle of runs and of transfers. The module `long` runs the same tests at
-//! full size.
+//! Masters fail during state runs and file transfers. The module `long` runs the same tests at full
+//! size.
 
 use super::Lab;
 use anyhow::{Context, ensure};
@@ -9,8 +9,8 @@ use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::time::Duration;
 
-/// The second state waits while the test holds the gate. The template asks the host first, so its
-/// include is fetched after that.
+/// An SLS file of four states. The first and the last leave a mark, and the second waits while the
+/// test holds a lock on the file `gate`. The third renders a template.
 const RUN: &str = "\
 echo before >>$LAB/marks/VERSION-{{ grains.id }}: cmd.run
 flock -s $LAB/gate true: cmd.run
@@ -18,16 +18,19 @@ $LAB/out/{{ grains.id }}: {file.managed: [source: 'salt://text.jinja', template:
 echo after >>$LAB/marks/VERSION-{{ grains.id }}: cmd.run
 ";
 
+/// A template that shows which versions of files and pillar a run used. It queries the host first,
+/// so its include is fetched only when its state runs, after the fault.
 const TEXT: &str =
     "{% do salt['file.file_exists']('/') %}{% include 'late/part' %} {{ pillar.version }}";
 
-/// What happens to the master of the first minion.
+/// A fault that the test applies to the master of the first minion.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Fault {
-    /// It is killed, and the minion's agent with it.
+    /// The master is killed, and the minion's agent is restarted too.
     Killed,
+    /// The master is frozen until the run has finished.
     Frozen,
-    /// Another one with an empty disk takes its place.
+    /// The master is replaced by a new one with an empty disk.
     Replaced,
     /// All masters restart, one after the other.
     Rolled,
@@ -41,7 +44,9 @@ async fn runs_and_transfers_go_on_at_another_master() -> anyhow::Result<()> {
     a_master_without_the_revision_sends_its_minion_on(&mut lab).await
 }
 
-/// Without the program git a master applies a revision, but never gets its files.
+/// Checks that a minion gets a file from another master if its own master lacks the revision.
+/// Without `git` on its path, a master learns of a revision from the log but cannot fetch the
+/// files.
 async fn a_master_without_the_revision_sends_its_minion_on(lab: &mut Lab) -> anyhow::Result<()> {
     lab.world.kill_master(2)?;
     lab.world.cluster.fleet.masters[2].environment.insert("PATH".into(), "/nonexistent".into());
@@ -54,7 +59,12 @@ async fn a_master_without_the_revision_sends_its_minion_on(lab: &mut Lab) -> any
         .map(drop)
 }
 
-/// Each fault strikes a run of all minions, after files and pillar have moved on.
+/// Checks that a state run keeps the files and pillar that it started with when a master fails.
+///
+/// For each of `faults`, starts a run on all minions, pushes newer files and pillar, and applies
+/// the fault. `in_swarm` simulated minions take part in addition to the real ones.
+///
+/// Fails if a run does not complete or uses the newer data, or if masters disagree on its returns.
 pub async fn runs_keep_revision_and_pillar(
     lab: &mut Lab,
     in_swarm: usize,
@@ -67,11 +77,14 @@ pub async fn runs_keep_revision_and_pillar(
     push_version(lab, 0)?;
 
     for (version, fault) in faults.iter().enumerate() {
+        // Start a run, and wait until every real minion has run the first state. The lock holds the
+        // runs back.
         gate.lock()?;
         let jid = lab.shell.run(
             "saltern run -t 120 --ttl 10m --async '*' state.apply run | grep -om1 '[0-9]\\{20\\}'",
         )?;
         lab.shell.until(&format!("test $(ls $LAB/marks | grep -c ^{version}-minion) = {real}"))?;
+
         push_version(lab, version + 1)?;
         strike(lab, *fault, &gate, &jid).await.with_context(|| format!("{fault:?}"))?;
         let view = lab.ended(0, &jid).await?;
@@ -89,6 +102,7 @@ pub async fn runs_keep_revision_and_pillar(
     Ok(swarm.quit().await?)
 }
 
+/// Pushes a state tree and a pillar tree whose contents carry the number `version`.
 fn push_version(lab: &Lab, version: usize) -> anyhow::Result<()> {
     let top = "base: {'*': [all]}";
     let pillar = "version: pillar-VERSION";
@@ -104,13 +118,14 @@ fn push_version(lab: &Lab, version: usize) -> anyhow::Result<()> {
     lab.push()
 }
 
-/// Makes the fault, lets the run go on under it, and mends it.
+/// Applies `fault` to the master of minion-1, unlocks `gate` so that the run `jid` continues, and
+/// brings the cluster back to three voters.
 async fn strike(lab: &mut Lab, fault: Fault, gate: &File, jid: &str) -> anyhow::Result<()> {
-    let struck = lab.world.master_of(0, "minion-1").await?;
-    let other = (struck + 1) % 3;
+    let victim = lab.world.master_of(0, "minion-1").await?;
+    let other = (victim + 1) % 3;
     if fault == Fault::Frozen {
         let process =
-            lab.world.cluster.fleet.masters[struck].process.as_ref().context("it runs")?;
+            lab.world.cluster.fleet.masters[victim].process.as_ref().context("it runs")?;
         ensure!(process.freeze_whole(SETTLE).await, "it does not freeze");
         gate.unlock()?;
         lab.ended(other, jid).await?;
@@ -118,7 +133,8 @@ async fn strike(lab: &mut Lab, fault: Fault, gate: &File, jid: &str) -> anyhow::
         return Ok(lab.world.cluster.wait_for_voters(3).await?);
     }
 
-    lab.world.kill_master(struck)?;
+    // All other faults begin by killing the master.
+    lab.world.kill_master(victim)?;
     if fault == Fault::Killed {
         gate.unlock()?;
         restart_first_agent(lab)?;
@@ -127,25 +143,25 @@ async fn strike(lab: &mut Lab, fault: Fault, gate: &File, jid: &str) -> anyhow::
 
     if fault == Fault::Replaced {
         let fleet = &lab.world.cluster.fleet;
-        lab.shell.until(&format!("saltern cluster remove {} --yes", fleet.masters[struck].name))?;
-        fs::remove_dir_all(fleet.masters[struck].data())?;
-        fleet.join(struck, &lab.shell.until("saltern cluster join-token")?)?;
+        lab.shell.until(&format!("saltern cluster remove {} --yes", fleet.masters[victim].name))?;
+        fs::remove_dir_all(fleet.masters[victim].data())?;
+        fleet.join(victim, &lab.shell.until("saltern cluster join-token")?)?;
     }
 
-    start(lab, struck).await?;
+    start(lab, victim).await?;
     if fault == Fault::Replaced {
         // The new master has to serve a revision that was no longer current when it joined.
         lab.world.cluster.wait_for_voters(3).await?;
         lab.shell.until(&format!(
             "saltern minion move minion-1 --to {}",
-            lab.world.cluster.fleet.masters[struck].name
+            lab.world.cluster.fleet.masters[victim].name
         ))?;
     }
 
-    for next in (0..3).filter(|next| fault == Fault::Rolled && *next != struck) {
+    for next in (0..3).filter(|next| fault == Fault::Rolled && *next != victim) {
         lab.world.kill_master(next)?;
-        // Minions fetch the rest from the master that has just restarted, and from the one that
-        // restarts next.
+        // Release the run now, so that minions fetch the remaining files from the master that has
+        // just restarted and from the one that restarts next.
         gate.unlock()?;
         start(lab, next).await?;
     }
@@ -154,6 +170,8 @@ async fn strike(lab: &mut Lab, fault: Fault, gate: &File, jid: &str) -> anyhow::
     Ok(lab.world.cluster.wait_for_voters(3).await?)
 }
 
+/// Checks that every minion ran each of the four states once, with the files and the pillar of
+/// `version`, and that all results name the same revision.
 fn check_run(lab: &Lab, view: &JobView, version: usize) -> anyhow::Result<()> {
     let mut revisions = BTreeSet::new();
     for (minion, returned) in &view.returns {
@@ -166,6 +184,8 @@ fn check_run(lab: &Lab, view: &JobView, version: usize) -> anyhow::Result<()> {
 
         let marks = fs::read_to_string(lab.path(&format!("marks/{version}-{minion}")))?;
         ensure!(marks == "before\nafter\n", "{minion}: not each state acted once: {marks}");
+
+        // A simulated minion (`web-*`) writes below its own root directory.
         let own = lab.path(&format!("out/{minion}"));
         let below_root = lab.path(&format!("swarm/roots/{minion}{}", own.display()));
         let text =
@@ -180,8 +200,12 @@ fn check_run(lab: &Lab, view: &JobView, version: usize) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The master dies once a quarter of a file has arrived, and then the agent. The kernel counts what
-/// the run has written.
+/// Checks that the download of a file of `bytes` bytes resumes instead of starting again.
+///
+/// The minion's master is killed after a quarter of the file has arrived, and the minion's agent
+/// after half. The kernel's count of the bytes that the run wrote shows how much was fetched.
+///
+/// Fails if the run fails, the copy differs, or an eighth of the file or more was fetched twice.
 pub async fn a_transfer_goes_on_where_it_was(lab: &mut Lab, bytes: u64) -> anyhow::Result<()> {
     let id = lab.shell.run(&format!(
         "mkdir -p $LAB/salt && head -c {bytes} /dev/urandom | tee $LAB/salt/large | \
@@ -193,17 +217,21 @@ pub async fn a_transfer_goes_on_where_it_was(lab: &mut Lab, bytes: u64) -> anyho
          $LAB/copy: {file.managed: [source: 'salt://large']}",
     )?;
     lab.push()?;
-    let (jid, struck) = loop {
+
+    // Kill the master during the download. Repeat if the download was too fast for that.
+    let (jid, victim) = loop {
         if let Some(interrupted) = interrupt_transfer(lab, &id, bytes).await? {
             break interrupted;
         }
     };
+
+    // Restart the agent once more than half of the file has arrived.
     lab.shell.until(&format!(
         "test $(cat $LAB/minion-1/data/objects/{id}* | wc -c) -gt {}",
         bytes / 2
     ))?;
     restart_first_agent(lab)?;
-    let returns = lab.ended((struck + 1) % 3, &jid).await?.returns;
+    let returns = lab.ended((victim + 1) % 3, &jid).await?.returns;
     ensure!(returns.values().all(|view| view.success), "{returns:?}");
 
     let written: u64 = lab
@@ -214,46 +242,52 @@ pub async fn a_transfer_goes_on_where_it_was(lab: &mut Lab, bytes: u64) -> anyho
         (bytes..bytes + bytes / 8).contains(&written),
         "{written} bytes were fetched for a file of {bytes}"
     );
-    start(lab, struck).await
+    start(lab, victim).await
 }
 
-/// The job and the master that was killed under it; `None` if the transfer was faster than this
-/// process.
+/// Starts the run that downloads the git object `id` of `bytes` bytes, and kills the minion's
+/// master once a quarter has arrived.
+///
+/// Returns the job's id and the index of the killed master. Returns `None` if three quarters had
+/// arrived by then; the master is then restarted and the cached file removed, ready for another
+/// attempt.
 async fn interrupt_transfer(
     lab: &mut Lab,
     id: &str,
     bytes: u64,
 ) -> anyhow::Result<Option<(String, usize)>> {
-    let struck = lab.world.master_of(0, "minion-1").await?;
-    let whole = lab.path(&format!("minion-1/data/objects/{id}"));
-    let held = || {
-        whole
-            .with_extension("part")
-            .metadata()
-            .map_or(bytes * u64::from(whole.exists()), |found| found.len())
+    let victim = lab.world.master_of(0, "minion-1").await?;
+    let complete_file = lab.path(&format!("minion-1/data/objects/{id}"));
+    let bytes_received = || match complete_file.with_extension("part").metadata() {
+        Ok(partial) => partial.len(),
+        Err(_) if complete_file.exists() => bytes,
+        Err(_) => 0,
     };
 
     let jid = lab.shell.start("minion-1 state.apply large")?;
     let arrival = async {
-        while held() < bytes / 4 {
+        while bytes_received() < bytes / 4 {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
     };
     tokio::time::timeout(2 * SETTLE, arrival).await.context("the transfer does not begin")?;
-    lab.world.cluster.fleet.masters[struck].process.as_ref().context("it runs")?.freeze();
-    let arrived = held();
-    lab.world.kill_master(struck)?;
+
+    // Freeze the master first, so that the count of bytes is accurate.
+    lab.world.cluster.fleet.masters[victim].process.as_ref().context("it runs")?.freeze();
+    let arrived = bytes_received();
+    lab.world.kill_master(victim)?;
     println!("the master died after {arrived} of {bytes} bytes");
     if arrived < bytes / 4 * 3 {
-        return Ok(Some((jid, struck)));
+        return Ok(Some((jid, victim)));
     }
 
-    start(lab, struck).await?;
-    lab.ended(struck, &jid).await?;
-    fs::remove_file(whole)?;
+    start(lab, victim).await?;
+    lab.ended(victim, &jid).await?;
+    fs::remove_file(complete_file)?;
     Ok(None)
 }
 
+/// Starts a stopped master and waits until it serves requests.
 async fn start(lab: &mut Lab, master: usize) -> anyhow::Result<()> {
     lab.world.start_master(master)?;
     Ok(lab.world.cluster.wait_for_serving(master, SETTLE).await.map(drop)?)

@@ -1,5 +1,5 @@
-//! States and files from masters: what operators type, and what happens when masters fail in the
-//! middle.
+//! State runs and file transfers through masters: the operator's commands, and the failure of
+//! masters during a run.
 
 mod commands;
 pub mod failover;
@@ -11,23 +11,29 @@ use saltern_wire::api::{JobState, JobView};
 use std::fs;
 use std::path::PathBuf;
 
-/// A cluster with an operator, whose trees are `$LAB/salt` and `$LAB/pillar`.
+/// A test cluster with an operator's shell. The state tree is `$LAB/salt`, and the pillar tree is
+/// `$LAB/pillar`.
 pub struct Lab {
     pub world: World,
     shell: Shell,
 }
 
 impl Lab {
+    /// Starts a test cluster with the given numbers of masters and minions, and prepares the shell.
+    ///
+    /// Fails if the cluster does not come up.
     pub async fn up(masters: usize, minions: usize) -> anyhow::Result<Self> {
         let world = World::up(masters, minions).await?;
         Ok(Self { shell: Shell::of(&world)?, world })
     }
 
+    /// Returns the absolute path of `path` under the test directory.
     fn path(&self, path: &str) -> PathBuf {
         self.world.dir.path().join(path)
     }
 
-    /// Writes a file, with the lab's directory for `$LAB`.
+    /// Writes `text` to `path` under the test directory, creating parent directories. Each `$LAB`
+    /// in `text` is replaced with the test directory's path.
     fn write(&self, path: &str, text: &str) -> anyhow::Result<()> {
         fs::create_dir_all(self.path(path).with_file_name(""))?;
         Ok(fs::write(
@@ -36,11 +42,13 @@ impl Lab {
         )?)
     }
 
+    /// Pushes the state tree, retrying until the push succeeds.
     fn push(&self) -> anyhow::Result<()> {
         self.shell.until("saltern files push $LAB/salt").map(drop)
     }
 
-    /// The job as one master has it once it is over.
+    /// Waits until the job is done at the given master, and returns it. Fails if any minion has not
+    /// returned.
     async fn ended(&self, master: usize, jid: &str) -> anyhow::Result<JobView> {
         let view =
             jobs::wait(&mut self.world.cluster.client(master), jid.parse()?, 4 * SETTLE).await?;
